@@ -18,26 +18,24 @@ type Reply struct {
 func Check(request any) error { return kv.Check(request) }
 
 // EncodePut encodes a put as a command, or returns the error of [Check].
-func EncodePut(r *pb.PutRequest) ([]byte, error) { return encode(r, kv.EncodePut) }
+func EncodePut(r *pb.PutRequest) ([]byte, error) { return encode(r) }
 
 // EncodeDeleteRange encodes a delete as a command, or returns the error of [Check].
-func EncodeDeleteRange(r *pb.DeleteRangeRequest) ([]byte, error) {
-	return encode(r, kv.EncodeDeleteRange)
-}
+func EncodeDeleteRange(r *pb.DeleteRangeRequest) ([]byte, error) { return encode(r) }
 
 // EncodeTxn encodes a transaction as a command, or returns the error of [Check].
-func EncodeTxn(r *pb.TxnRequest) ([]byte, error) { return encode(r, kv.EncodeTxn) }
+func EncodeTxn(r *pb.TxnRequest) ([]byte, error) { return encode(r) }
 
 // encode checks a request first, because the store would apply an invalid one, and could then not be restored.
-func encode[R any](request R, unchecked func(R) ([]byte, error)) ([]byte, error) {
+func encode(request proto.Message) ([]byte, error) {
 	if err := Check(request); err != nil {
 		return nil, err
 	}
-	return unchecked(request)
+	return kv.Encode(request)
 }
 
 // EncodeCompaction encodes a compaction as a command. Each member frees the disk space afterwards, in the background.
-func EncodeCompaction(r *pb.CompactionRequest) ([]byte, error) { return kv.EncodeCompaction(r) }
+func EncodeCompaction(r *pb.CompactionRequest) ([]byte, error) { return kv.Encode(r) }
 
 // EncodeBump encodes a command for muster.RecoverOptions.Command. It raises the revision by the given amount and marks
 // all history as compacted, as [FoundingOptions] can for a restore. EncodeBump returns nil if by is 0.

@@ -56,7 +56,7 @@ func TestAlarmsAreLogged(t *testing.T) {
 		r := newRigAt(t, bubble.Listen(t), func(c *Config) { c.Node.Logger = slog.New(slog.NewTextHandler(out, nil)) })
 		maintenance.RaiseAlarm(t.Context(), r.services, pb.AlarmType_NOSPACE, 1)
 		out.want(t, "muster alarm disarm")
-		cmd, err := kv.EncodeAlarm(&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: 1})
+		cmd, err := kv.Encode(&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: 1})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -51,7 +51,7 @@ func TestOnlyRootChangesTheCluster(t *testing.T) {
 			&pb.AuthUserGrantRoleRequest{User: "root", Role: "root"},
 			&pb.AuthEnableRequest{},
 		} {
-			cmd, err := kv.EncodeAuth(req)
+			cmd, err := kv.Encode(req)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -16,7 +16,7 @@ func TestHealthCheckDoesNotScanTheKeys(t *testing.T) {
 	depth.Slow(t)
 	r := newRig(t)
 	for i := range 20_000 {
-		command, _ := kv.EncodePut(&pb.PutRequest{Key: fmt.Append(nil, i)})
+		command, _ := kv.Encode(&pb.PutRequest{Key: fmt.Append(nil, i)})
 		if _, err := r.node.Propose(t.Context(), command); err != nil {
 			t.Fatal(err)
 		}

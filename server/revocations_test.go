@@ -50,7 +50,7 @@ func (c *virtualCluster) expectAdmitted(want bool, host string, holders ...*tls.
 func (c *virtualCluster) proposeAuth(requests ...proto.Message) {
 	c.t.Helper()
 	for _, r := range requests {
-		command, err := kv.EncodeAuth(r)
+		command, err := kv.Encode(r)
 		c.must(nil, err)
 		c.must(c.servers["n1"].node.Propose(c.t.Context(), command))
 	}

@@ -42,7 +42,7 @@ func (c *virtualCluster) annAsRoot(auth pb.AuthClient, withPassword, withCertifi
 // proposeAsRoot returns a function that appends a change of users to the log of n3. The API would first confirm the
 // caller's login with a quorum.
 func (c *virtualCluster) proposeAsRoot(change proto.Message) func(context.Context) {
-	command, err := kv.EncodeAuth(change)
+	command, err := kv.Encode(change)
 	c.must(nil, err)
 	return func(ctx context.Context) {
 		_, _ = c.servers["n3"].node.Propose(ctx, kv.EncodeAs(kv.Caller{Name: "root", Revision: 100}, command))

@@ -24,7 +24,7 @@ func TestAlarms(t *testing.T) {
 	index := uint64(0)
 	ask := func(action pb.AlarmRequest_AlarmAction, member uint64, kind pb.AlarmType, want int) {
 		t.Helper()
-		cmd, err := EncodeAlarm(&pb.AlarmRequest{Action: action, MemberID: member, Alarm: kind})
+		cmd, err := Encode(&pb.AlarmRequest{Action: action, MemberID: member, Alarm: kind})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -83,7 +83,7 @@ func (a *applier) checkPermission(c *command) error {
 	return nil
 }
 
-// mayRunAuth returns an error if the caller may not run c, a command encoded by [EncodeAuth].
+// mayRunAuth returns an error if the caller may not run c, a login or a change of users or roles.
 func mayRunAuth(users *Auth, c *command) error {
 	if _, login := c.request.(*pb.InternalAuthenticateRequest); !login {
 		return users.MayAdminister(c.caller)
@@ -94,7 +94,7 @@ func mayRunAuth(users *Auth, c *command) error {
 	return nil
 }
 
-// runAuth executes a command of [EncodeAuth].
+// runAuth executes a login, or a request that changes users or roles.
 func (a *applier) runAuth(req proto.Message, index uint64) (proto.Message, error) {
 	next, changed, resp, err := a.cached.auth.Apply(req, index, a.header())
 	if err != nil {

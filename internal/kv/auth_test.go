@@ -36,7 +36,7 @@ func (b tokenMap) Forget(user string) {
 // without a caller.
 func (d *driver) doAs(c Caller, req proto.Message) Reply {
 	d.Helper()
-	cmd, err := EncodeAuth(req)
+	cmd, err := Encode(req)
 	if err != nil {
 		cmd = encode(d, req)
 	}
@@ -277,12 +277,12 @@ func TestPermissionsAreCheckedOnApply(t *testing.T) {
 // to anonymous callers, except those that the proposing member checks.
 func TestEveryCommandHasPermissionRule(t *testing.T) {
 	d, _ := newAuthDriver(t)
-	revoke, err := EncodeLeaseRevoke(&pb.LeaseRevokeRequest{ID: 9})
+	revoke, err := Encode(&pb.LeaseRevokeRequest{ID: 9})
 	must(t, err)
 	a := d.applier()
 	defer func() { must(t, a.finish()) }()
 	a.moveAttachment([]byte("a"), 0, 9)
-	auth, err := EncodeAuth(&pb.AuthDisableRequest{})
+	auth, err := Encode(&pb.AuthDisableRequest{})
 	must(t, err)
 	free := []byte{opCompaction, opLeaseGrant, opLeaseCheckpoint, opAlarm}
 	check := func(cmd []byte) error {
@@ -508,7 +508,7 @@ func TestAuthIsPublishedWithKeys(t *testing.T) {
 		&pb.AuthUserGrantRoleRequest{User: "bob", Role: "ab"},
 		&pb.InternalAuthenticateRequest{Name: "bob", SimpleToken: "t"},
 	} {
-		cmd, err := EncodeAuth(req)
+		cmd, err := Encode(req)
 		if err != nil {
 			cmd = encode(t, req)
 		}

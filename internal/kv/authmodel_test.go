@@ -159,7 +159,7 @@ func TestAuthModel(t *testing.T) {
 				if same := d.Auth().Revision() == before; got.Err != nil && !same {
 					t.Fatalf("%v was refused with %v, but increased the revision", r, got.Err)
 				}
-				cmd, err := EncodeAuth(r)
+				cmd, err := Encode(r)
 				must(t, err)
 				log = append(log, statemachine.Entry{Index: d.index, Command: EncodeAs(Caller{Name: "root"}, cmd)})
 				compare(d.Auth())

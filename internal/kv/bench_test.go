@@ -131,7 +131,7 @@ func benchStore(b *testing.B, n int) *Store {
 	b.Cleanup(func() { s.Close() })
 	var entries []statemachine.Entry
 	for i := range n {
-		cmd, err := EncodePut(&pb.PutRequest{Key: fmt.Appendf(nil, "/bench/%08d", i), Value: make([]byte, 128)})
+		cmd, err := Encode(&pb.PutRequest{Key: fmt.Appendf(nil, "/bench/%08d", i), Value: make([]byte, 128)})
 		if err != nil {
 			b.Fatal(err)
 		}

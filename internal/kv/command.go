@@ -84,22 +84,27 @@ type Reply struct {
 	Err      error         // why the command was refused; it changed nothing on any member, except for [ErrResponseDropped]
 }
 
-// EncodePut encodes a put as a command. The request must have passed [Check].
-func EncodePut(r *pb.PutRequest) ([]byte, error) { return appendCommand(nil, r, opPut) }
-
-// EncodeDeleteRange encodes a delete as a command. The request must have passed
-// [Check].
-func EncodeDeleteRange(r *pb.DeleteRangeRequest) ([]byte, error) {
-	return appendCommand(nil, r, opDeleteRange)
-}
-
-// EncodeTxn encodes a transaction as a command. The request must have passed
-// [Check].
-func EncodeTxn(r *pb.TxnRequest) ([]byte, error) { return appendCommand(nil, r, opTxn) }
-
-// EncodeCompaction encodes a compaction as a command.
-func EncodeCompaction(r *pb.CompactionRequest) ([]byte, error) {
-	return appendCommand(nil, r, opCompaction)
+// Encode encodes a client's request as a command. It accepts these requests:
+//
+//   - A put, a delete or a transaction. The request must have passed [Check].
+//   - A compaction, the revocation of a lease, or a request that raises, clears or lists alarms.
+//   - The grant of a lease. The caller must choose a random ID and raise the TTL to the cluster's minimum, because
+//     applying a command must not depend on chance or on clocks.
+//   - A request that changes users or roles, enables or disables authentication, or issues a login token
+//     (InternalAuthenticateRequest). Passwords must be hashed: HashedPassword is the base64 encoding of the hash, and
+//     Password is empty.
+func Encode(r proto.Message) ([]byte, error) {
+	op := slices.Index(requestTypes[:], typeOf(r))
+	if op == opLeaseRevoke {
+		return appendCommand(nil, r, opLeaseRevoke, 0)
+	}
+	if op >= 0 && op != opLeaseCheckpoint {
+		return appendCommand(nil, r, byte(op))
+	}
+	if kind := slices.Index(authRequestTypes[:], typeOf(r)); kind >= 0 {
+		return appendCommand([]byte{opAuth}, r, byte(kind))
+	}
+	return nil, fmt.Errorf("kv: can't encode a request of type %T", r)
 }
 
 // EncodeBump encodes a command that raises the revision by the given amount and marks all history as compacted, like
@@ -113,21 +118,6 @@ func EncodeBump(by int64) ([]byte, error) {
 		return nil, nil
 	}
 	return binary.BigEndian.AppendUint64([]byte{opBump}, uint64(by)), nil
-}
-
-// EncodeAlarm encodes a request that raises, clears or lists alarms as a command.
-func EncodeAlarm(r *pb.AlarmRequest) ([]byte, error) { return appendCommand(nil, r, opAlarm) }
-
-// EncodeLeaseGrant encodes a command that grants a lease. The caller must choose a
-// random ID and raise the TTL to the cluster's minimum, because applying a command
-// must not depend on chance or on clocks.
-func EncodeLeaseGrant(r *pb.LeaseGrantRequest) ([]byte, error) {
-	return appendCommand(nil, r, opLeaseGrant)
-}
-
-// EncodeLeaseRevoke encodes a client's request to revoke a lease as a command.
-func EncodeLeaseRevoke(r *pb.LeaseRevokeRequest) ([]byte, error) {
-	return appendCommand(nil, r, opLeaseRevoke, 0)
 }
 
 // EncodeLeaseExpiry encodes a command that revokes an expired lease. term is the Raft
@@ -145,17 +135,6 @@ func EncodeLeaseExpiry(term uint64, id int64) ([]byte, error) {
 // higher-numbered one is also refused, because it could undo a renewal.
 func EncodeLeaseCheckpoint(term, seq uint64, r *pb.LeaseCheckpointRequest) ([]byte, error) {
 	return appendCommand(nil, r, opLeaseCheckpoint, term, seq)
-}
-
-// EncodeAuth encodes a command that changes users or roles, enables or disables authentication, or issues a login token
-// (InternalAuthenticateRequest). Passwords must be hashed: HashedPassword is the base64 encoding of the hash, and
-// Password is empty.
-func EncodeAuth(r proto.Message) ([]byte, error) {
-	kind := slices.Index(authRequestTypes[:], typeOf(r))
-	if kind < 0 {
-		return nil, fmt.Errorf("kv: %T is not a request that changes users or roles", r)
-	}
-	return appendCommand([]byte{opAuth}, r, byte(kind))
 }
 
 func appendCommand(dst []byte, r proto.Message, op byte, header ...uint64) ([]byte, error) {

@@ -35,7 +35,7 @@ func TestOnCommitReportsSlowDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer s.Close()
-		cmd, err := EncodePut(&pb.PutRequest{Key: []byte("k"), Value: make([]byte, 8<<10)})
+		cmd, err := Encode(&pb.PutRequest{Key: []byte("k"), Value: make([]byte, 8<<10)})
 		must(t, err)
 		for i := range uint64(100) {
 			if _, err := s.Apply(i+1, []statemachine.Entry{{Index: i + 1, Command: cmd}}); err != nil {

@@ -19,7 +19,7 @@ func BenchmarkDeleteAll(b *testing.B) {
 	for range b.N {
 		b.StopTimer()
 		s, index := storeWithKeys(b, keys)
-		cmd, err := EncodeDeleteRange(&pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
+		cmd, err := Encode(&pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -51,7 +51,7 @@ func storeWithKeys(b *testing.B, keys int) (s *Store, index uint64) {
 		var batch []statemachine.Entry
 		index++
 		for range 1000 {
-			cmd, err := EncodePut(&pb.PutRequest{Key: fmt.Appendf(nil, "/bench/%016d", i), Value: make([]byte, 100)})
+			cmd, err := Encode(&pb.PutRequest{Key: fmt.Appendf(nil, "/bench/%016d", i), Value: make([]byte, 100)})
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -73,7 +73,7 @@ func storeWithKeys(b *testing.B, keys int) (s *Store, index uint64) {
 func BenchmarkCountBeforeDelete(b *testing.B) {
 	const keys = 300_000
 	s, index := storeWithKeys(b, keys)
-	cmd, err := EncodeDeleteRange(&pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
+	cmd, err := Encode(&pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 	if err != nil {
 		b.Fatal(err)
 	}

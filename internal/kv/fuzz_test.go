@@ -21,13 +21,13 @@ func FuzzApply(f *testing.F) {
 		f.Add(EncodeAs(Caller{Name: "root", Revision: 5}, cmd))
 	}
 	add(EncodeLeaseExpiry(1, 7))
-	add(EncodePut(&pb.PutRequest{Key: []byte("k"), Lease: 7}))
+	add(Encode(&pb.PutRequest{Key: []byte("k"), Lease: 7}))
 	for _, r := range []proto.Message{
 		&pb.AuthUserAddRequest{Name: "root", HashedPassword: "eA=="}, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"},
 		&pb.AuthRoleAddRequest{Name: "r"}, grant("r", "a", "b", authpb.READWRITE), &pb.AuthEnableRequest{},
 		&pb.InternalAuthenticateRequest{Name: "root", SimpleToken: "t"}, &pb.AuthDisableRequest{},
 	} {
-		add(EncodeAuth(r))
+		add(Encode(r))
 	}
 	d := newDriver(f)
 	f.Fuzz(func(t *testing.T, cmd []byte) {

@@ -128,7 +128,7 @@ func TestEntriesDescribeOnlyWhatChanged(t *testing.T) {
 
 	change := func(want *journal.AuthChange, r proto.Message) {
 		t.Helper()
-		command, err := EncodeAuth(r)
+		command, err := Encode(r)
 		if want == nil {
 			expect(nil, command, err)
 		} else {

@@ -58,7 +58,7 @@ func TestStoreRefusesWritesUntilItsOneJump(t *testing.T) {
 	old.put("a", "1")
 	for compact, wantCompacted := range map[bool]int64{true: 9e12, false: 0} {
 		d := importFile(t, exportFile(t, old.Store), FoundingOptions{JumpAbove: 8e13, MarkCompacted: compact})
-		put, _ := EncodePut(&pb.PutRequest{Key: []byte("a")})
+		put, _ := Encode(&pb.PutRequest{Key: []byte("a")})
 		if err := d.applyEncoded(t, put); !errors.Is(err, ErrJumpDue) || !d.JumpDue() {
 			t.Errorf("a put before the jump: %v", err)
 		}

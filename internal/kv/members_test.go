@@ -112,11 +112,11 @@ func (c *commander) plain() []byte {
 	case n < 78:
 		cmd = encode(c.t, c.alarm())
 	case n < 82: // so that not all requests are refused for long
-		cmd, err = EncodeAlarm(&pb.AlarmRequest{
+		cmd, err = Encode(&pb.AlarmRequest{
 			Action: pb.AlarmRequest_DEACTIVATE, MemberID: 7, Alarm: pick(c.Rand, pb.AlarmType_CORRUPT, pb.AlarmType_NOSPACE),
 		})
 	default:
-		cmd, err = EncodeAuth(c.authRequest())
+		cmd, err = Encode(c.authRequest())
 	}
 	must(c.t, err)
 	if c.large {

@@ -25,25 +25,10 @@ func encode(t testing.TB, m proto.Message) []byte {
 	t.Helper()
 	var cmd []byte
 	var err error
-	switch r := m.(type) {
-	case *pb.PutRequest:
-		cmd, err = EncodePut(r)
-	case *pb.DeleteRangeRequest:
-		cmd, err = EncodeDeleteRange(r)
-	case *pb.TxnRequest:
-		cmd, err = EncodeTxn(r)
-	case *pb.CompactionRequest:
-		cmd, err = EncodeCompaction(r)
-	case *pb.LeaseGrantRequest:
-		cmd, err = EncodeLeaseGrant(r)
-	case *pb.LeaseRevokeRequest:
-		cmd, err = EncodeLeaseRevoke(r)
-	case *pb.LeaseCheckpointRequest:
+	if r, ok := m.(*pb.LeaseCheckpointRequest); ok {
 		cmd, err = EncodeLeaseCheckpoint(1, leaseNotes.Add(1), r)
-	case *pb.AlarmRequest:
-		cmd, err = EncodeAlarm(r)
-	default:
-		t.Fatalf("not a write request: %T", m)
+	} else {
+		cmd, err = Encode(m)
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -170,14 +170,14 @@ func TestNativeExportLinksOnlyBlobFilesWithoutSecrets(t *testing.T) {
 	d.put("a", largeText)
 	d.waitForIndex()
 	d.putNumbered(0, 10, 2000)
-	d.applyCommand(EncodeAuth(&pb.AuthUserAddRequest{
+	d.applyCommand(Encode(&pb.AuthUserAddRequest{
 		Name: "ann", HashedPassword: base64.StdEncoding.EncodeToString([]byte(secret)),
 	}))
 	d.setJournal(journal.Command{Record: []byte(secret)})
 	must(t, d.Prepare())
 	clean, err := os.Stat(d.blobFiles()[0])
 	must(t, err)
-	must(t, d.applyCommand(EncodeAuth(&pb.AuthUserDeleteRequest{Name: "ann"})).Err)
+	must(t, d.applyCommand(Encode(&pb.AuthUserDeleteRequest{Name: "ann"})).Err)
 	d.put(string(numberedKey(15)), secret)
 	d.putNumbered(10, 20, 2000)
 	must(t, d.Prepare())

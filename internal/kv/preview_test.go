@@ -31,13 +31,13 @@ func TestAuthOutlookEqualsTheAppliedState(t *testing.T) {
 				&pb.AuthUserGrantRoleRequest{User: name, Role: "root"}, &pb.AuthUserDeleteRequest{Name: name},
 				&pb.AuthUserChangePasswordRequest{Name: name},
 			}
-			command, err := EncodeAuth(requests[random.IntN(len(requests))])
+			command, err := Encode(requests[random.IntN(len(requests))])
 			if err != nil {
 				t.Fatal(err)
 			}
 			if random.IntN(20) == 0 {
 				action := pb.AlarmRequest_ACTIVATE + pb.AlarmRequest_AlarmAction(random.IntN(2))
-				if command, err = EncodeAlarm(&pb.AlarmRequest{Action: action, Alarm: alarms[random.IntN(2)]}); err != nil {
+				if command, err = Encode(&pb.AlarmRequest{Action: action, Alarm: alarms[random.IntN(2)]}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -79,7 +79,7 @@ func TestAuthOutlookEqualsTheAppliedState(t *testing.T) {
 
 func TestPreviewIsBounded(t *testing.T) {
 	s := openDriver(t, Options{FS: vfs.NewMem()}).Store
-	revoke, err := EncodeLeaseRevoke(&pb.LeaseRevokeRequest{ID: 1})
+	revoke, err := Encode(&pb.LeaseRevokeRequest{ID: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +104,7 @@ func TestPreviewIsBounded(t *testing.T) {
 // previewAuth previews requests of root in one entry of the log, and returns their commands.
 func previewAuth(t *testing.T, s *Store, index uint64, requests ...proto.Message) (entries []statemachine.Entry) {
 	for _, r := range requests {
-		command, err := EncodeAuth(r)
+		command, err := Encode(r)
 		if err != nil {
 			t.Fatal(err)
 		}

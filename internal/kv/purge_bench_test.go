@@ -48,7 +48,7 @@ func (f *benchDriver) apply(n int, command func(i int) ([]byte, error)) {
 func (f *benchDriver) fill(keys int, value []byte) {
 	for i := 0; i < keys; i += 1000 {
 		f.apply(1000, func(j int) ([]byte, error) {
-			return EncodePut(&pb.PutRequest{Key: fmt.Appendf(nil, "/bench/%016x", uint64(i+j)*0x9e3779b97f4a7c15), Value: value})
+			return Encode(&pb.PutRequest{Key: fmt.Appendf(nil, "/bench/%016x", uint64(i+j)*0x9e3779b97f4a7c15), Value: value})
 		})
 	}
 }
@@ -67,7 +67,7 @@ func BenchmarkPurge(b *testing.B) {
 		rev := f.s.engine().Live().State.Load().Current
 		b.StartTimer()
 		began := time.Now()
-		f.apply(1, func(int) ([]byte, error) { return EncodeCompaction(&pb.CompactionRequest{Revision: rev}) })
+		f.apply(1, func(int) ([]byte, error) { return Encode(&pb.CompactionRequest{Revision: rev}) })
 		done := make(chan error, 1)
 		go func() { done <- f.s.Purged(b.Context()) }()
 		meanwhile := f.puts(func(int) bool { return len(done) == 0 })
@@ -91,7 +91,7 @@ func (f *benchDriver) puts(more func(i int) bool) (took []time.Duration) {
 	for i := 0; more(i); i++ {
 		began := time.Now()
 		f.apply(10, func(j int) ([]byte, error) {
-			return EncodePut(&pb.PutRequest{Key: fmt.Appendf(nil, "/other/%d", (10*i+j)%5000), Value: value})
+			return Encode(&pb.PutRequest{Key: fmt.Appendf(nil, "/other/%d", (10*i+j)%5000), Value: value})
 		})
 		took = append(took, time.Since(began))
 		time.Sleep(2 * time.Millisecond)
@@ -113,7 +113,7 @@ func BenchmarkOpenLeases(b *testing.B) {
 	f := newBenchDriver(b)
 	for i := 0; i < leases; i += 1000 {
 		f.apply(1000, func(j int) ([]byte, error) {
-			return EncodeLeaseGrant(&pb.LeaseGrantRequest{ID: int64(i + j + 1), TTL: 600})
+			return Encode(&pb.LeaseGrantRequest{ID: int64(i + j + 1), TTL: 600})
 		})
 	}
 	if err := f.s.Prepare(); err != nil {

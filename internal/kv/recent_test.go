@@ -32,7 +32,7 @@ func TestRecentOverflow(t *testing.T) {
 			t.Fatal(err)
 		}
 		for j := range want.puts {
-			cmd, err := EncodePut(&pb.PutRequest{Key: fmt.Append(nil, i, "/", j)})
+			cmd, err := Encode(&pb.PutRequest{Key: fmt.Append(nil, i, "/", j)})
 			if err != nil {
 				t.Fatal(err)
 			}

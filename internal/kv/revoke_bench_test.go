@@ -22,7 +22,7 @@ func BenchmarkRevokeMany(b *testing.B) {
 				index++
 				var batch []statemachine.Entry
 				for id := range leases {
-					cmd, err := EncodeLeaseRevoke(&pb.LeaseRevokeRequest{ID: int64(7 * (id + 1))})
+					cmd, err := Encode(&pb.LeaseRevokeRequest{ID: int64(7 * (id + 1))})
 					if err != nil {
 						b.Fatal(err)
 					}
@@ -59,13 +59,13 @@ func storeWithLeases(b *testing.B, leases, keys int) (s *Store, index uint64) {
 	for id := range leases {
 		index++
 		lease := int64(7 * (id + 1))
-		cmd, err := EncodeLeaseGrant(&pb.LeaseGrantRequest{ID: lease, TTL: 60})
+		cmd, err := Encode(&pb.LeaseGrantRequest{ID: lease, TTL: 60})
 		if err != nil {
 			b.Fatal(err)
 		}
 		batch := []statemachine.Entry{{Index: index, Command: cmd}}
 		for i := range keys {
-			cmd, err := EncodePut(&pb.PutRequest{
+			cmd, err := Encode(&pb.PutRequest{
 				Key: fmt.Appendf(nil, "/bench/%016d/%d", i, lease), Lease: lease, Value: make([]byte, 100),
 			})
 			if err != nil {
@@ -92,7 +92,7 @@ func BenchmarkRevokeSmall(b *testing.B) {
 	b.ResetTimer()
 	var batch []statemachine.Entry
 	for id := 1; id <= b.N; id++ {
-		cmd, err := EncodeLeaseRevoke(&pb.LeaseRevokeRequest{ID: int64(7 * id)})
+		cmd, err := Encode(&pb.LeaseRevokeRequest{ID: int64(7 * id)})
 		must(b, err)
 		if batch = append(batch, statemachine.Entry{Index: index + 1, Command: cmd}); len(batch) == 160 || id == b.N {
 			index++

@@ -33,7 +33,7 @@ func TestCopyOfADamagedStoreKnowsTheKeysOfALease(t *testing.T) {
 	check(fs.MkdirAll("/old", 0o700))
 	check(fs.MkdirAll("/new", 0o700))
 
-	grant, err := kv.EncodeLeaseGrant(&pb.LeaseGrantRequest{ID: lease, TTL: 100})
+	grant, err := kv.Encode(&pb.LeaseGrantRequest{ID: lease, TTL: 100})
 	check(err)
 	entries := []statemachine.Entry{{Index: 1, Command: grant}}
 	for i := range keys + 1 {
@@ -41,7 +41,7 @@ func TestCopyOfADamagedStoreKnowsTheKeysOfALease(t *testing.T) {
 		if i == keys {
 			put = &pb.PutRequest{Key: []byte("key0")} // only its older version has the lease
 		}
-		command, err := kv.EncodePut(put)
+		command, err := kv.Encode(put)
 		check(err)
 		entries = append(entries, statemachine.Entry{Index: uint64(i + 2), Command: command})
 	}

@@ -27,7 +27,7 @@ func BenchmarkWatchHistory(b *testing.B) {
 		var batch []statemachine.Entry
 		index++
 		for range 100 {
-			cmd, err := EncodePut(&pb.PutRequest{Key: fmt.Appendf(nil, "/bench/%03d/%06d", i%dirs, i), Value: make([]byte, 100)})
+			cmd, err := Encode(&pb.PutRequest{Key: fmt.Appendf(nil, "/bench/%03d/%06d", i%dirs, i), Value: make([]byte, 100)})
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -37,7 +37,7 @@ func BenchmarkWatchHistory(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
-	cmd, err := EncodeDeleteRange(&pb.DeleteRangeRequest{Key: []byte("/bench/"), RangeEnd: []byte("/bench0")})
+	cmd, err := Encode(&pb.DeleteRangeRequest{Key: []byte("/bench/"), RangeEnd: []byte("/bench0")})
 	if err != nil {
 		b.Fatal(err)
 	}

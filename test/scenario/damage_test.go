@@ -79,7 +79,7 @@ func (c *stores) write(n int) {
 	c.t.Helper()
 	for range n {
 		put := &pb.PutRequest{Key: fmt.Appendf(nil, "%04d", c.keys), Value: []byte(storedValue(c.keys))}
-		command, err := kv.EncodePut(put)
+		command, err := kv.Encode(put)
 		if err != nil {
 			c.t.Fatal(err)
 		}

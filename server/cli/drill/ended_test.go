@@ -48,15 +48,15 @@ func (e *episode) grantRight(ctx context.Context, kind int) (*right, error) {
 	case 0, 1:
 		req := &pb.AuthUserDeleteRequest{Name: name}
 		r.change, r.end = "user delete", func(ctx context.Context) error { return errorOf(auth.UserDelete(ctx, req)) }
-		r.entry, _ = kv.EncodeAuth(req)
+		r.entry, _ = kv.Encode(req)
 	case 2:
 		req := &pb.AuthUserRevokeRoleRequest{Name: name, Role: "root"}
 		r.change, r.end = "user revoke-role", func(ctx context.Context) error { return errorOf(auth.UserRevokeRole(ctx, req)) }
-		r.entry, _ = kv.EncodeAuth(req)
+		r.entry, _ = kv.Encode(req)
 	default:
 		req := &pb.AuthUserChangePasswordRequest{Name: name, HashedPassword: "bm9uZQ=="}
 		r.change, r.end = newPassword, func(ctx context.Context) error { return errorOf(auth.UserChangePassword(ctx, req)) }
-		r.entry, _ = kv.EncodeAuth(req)
+		r.entry, _ = kv.Encode(req)
 	}
 	return r, cmp.Or(
 		errorOf(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: name, Password: name})),

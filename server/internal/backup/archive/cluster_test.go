@@ -159,7 +159,7 @@ func (c *cluster) command(command journal.Command) {
 }
 
 func (c *cluster) put(key, value string) state {
-	c.apply(kv.EncodePut(&pb.PutRequest{Key: []byte(key), Value: []byte(value)}))
+	c.apply(kv.Encode(&pb.PutRequest{Key: []byte(key), Value: []byte(value)}))
 	return c.last()
 }
 
@@ -170,29 +170,29 @@ func (c *cluster) work(n int) {
 		put := &pb.PutRequest{Key: key, Value: fmt.Append(nil, c.rand.Int()), Lease: lease}
 		switch revision, _ := c.store.Revision(); c.rand.IntN(16) {
 		case 0:
-			c.apply(kv.EncodeDeleteRange(&pb.DeleteRangeRequest{Key: key[:3], RangeEnd: key}))
+			c.apply(kv.Encode(&pb.DeleteRangeRequest{Key: key[:3], RangeEnd: key}))
 		case 1:
-			c.apply(kv.EncodeCompaction(&pb.CompactionRequest{Revision: revision - c.rand.Int64N(2)}))
+			c.apply(kv.Encode(&pb.CompactionRequest{Revision: revision - c.rand.Int64N(2)}))
 		case 2, 3:
-			c.apply(kv.EncodeLeaseGrant(&pb.LeaseGrantRequest{ID: 1 + lease%2, TTL: 60 + lease}))
+			c.apply(kv.Encode(&pb.LeaseGrantRequest{ID: 1 + lease%2, TTL: 60 + lease}))
 		case 4:
-			c.apply(kv.EncodeLeaseRevoke(&pb.LeaseRevokeRequest{ID: lease}))
+			c.apply(kv.Encode(&pb.LeaseRevokeRequest{ID: lease}))
 		case 5:
-			c.apply(kv.EncodeAuth(&pb.AuthUserAddRequest{Name: name, Options: &authpb.UserAddOptions{NoPassword: true}}))
-			c.apply(kv.EncodeAuth(&pb.AuthUserGrantRoleRequest{User: name, Role: name}))
+			c.apply(kv.Encode(&pb.AuthUserAddRequest{Name: name, Options: &authpb.UserAddOptions{NoPassword: true}}))
+			c.apply(kv.Encode(&pb.AuthUserGrantRoleRequest{User: name, Role: name}))
 		case 6:
-			c.apply(kv.EncodeAuth(&pb.AuthRoleAddRequest{Name: name}))
-			c.apply(kv.EncodeAuth(&pb.AuthRoleGrantPermissionRequest{Name: name, Perm: &authpb.Permission{Key: key}}))
+			c.apply(kv.Encode(&pb.AuthRoleAddRequest{Name: name}))
+			c.apply(kv.Encode(&pb.AuthRoleGrantPermissionRequest{Name: name, Perm: &authpb.Permission{Key: key}}))
 		case 7:
-			c.apply(kv.EncodeAuth(&pb.AuthUserDeleteRequest{Name: name}))
-			c.apply(kv.EncodeAuth(&pb.AuthRoleDeleteRequest{Role: name}))
+			c.apply(kv.Encode(&pb.AuthUserDeleteRequest{Name: name}))
+			c.apply(kv.Encode(&pb.AuthRoleDeleteRequest{Role: name}))
 		case 8:
-			c.apply(kv.EncodeTxn(&pb.TxnRequest{Success: []*pb.RequestOp{
+			c.apply(kv.Encode(&pb.TxnRequest{Success: []*pb.RequestOp{
 				{Request: &pb.RequestOp_RequestPut{RequestPut: put}},
 				{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte{0, 0xff}}}},
 			}}))
 		default:
-			c.apply(kv.EncodePut(put))
+			c.apply(kv.Encode(put))
 		}
 	}
 }

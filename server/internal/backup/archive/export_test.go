@@ -36,7 +36,7 @@ func MispredictedSeries(t *testing.T) (target.Target, *Series, Moment, Point) {
 	want := c.put("a", "1")
 	c.ship()
 	for id := range int64(3) { // leases don't change the revision, and Predict reads only the last two files
-		c.apply(kv.EncodeLeaseGrant(&pb.LeaseGrantRequest{ID: id + 1, TTL: 60}))
+		c.apply(kv.Encode(&pb.LeaseGrantRequest{ID: id + 1, TTL: 60}))
 		if f := c.ship(); id == 0 {
 			c.damage(f)
 		}

@@ -284,10 +284,10 @@ func writeGolden(t *testing.T, dir string) {
 		c.apply(kv.EncodeLeaseCheckpoint(1, 1, &pb.LeaseCheckpointRequest{Checkpoints: []*pb.LeaseCheckpoint{
 			{ID: 1, Remaining_TTL: 5}, {ID: 2, Remaining_TTL: 6},
 		}}))
-		c.apply(kv.EncodeAuth(&pb.AuthUserAddRequest{Name: "root", Options: &authpb.UserAddOptions{NoPassword: true}}))
-		c.apply(kv.EncodeAuth(&pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))
-		c.apply(kv.EncodeAuth(&pb.AuthRoleAddRequest{Name: "reader"}))
-		c.apply(kv.EncodeAuth(&pb.AuthEnableRequest{}))
+		c.apply(kv.Encode(&pb.AuthUserAddRequest{Name: "root", Options: &authpb.UserAddOptions{NoPassword: true}}))
+		c.apply(kv.Encode(&pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))
+		c.apply(kv.Encode(&pb.AuthRoleAddRequest{Name: "reader"}))
+		c.apply(kv.Encode(&pb.AuthEnableRequest{}))
 		c.ship()
 		record(c.ship())
 		record(c.full())

@@ -43,7 +43,7 @@ func sample(t *testing.T, valueBytes int) (s *kv.Store, etcdFormat, nativeFormat
 	must(t, err)
 	t.Cleanup(func() { must(t, s.Close()) })
 	for i := range uint64(sampleKeys) {
-		cmd, err := kv.EncodePut(&pb.PutRequest{Key: fmt.Append(nil, "key", i), Value: make([]byte, valueBytes)})
+		cmd, err := kv.Encode(&pb.PutRequest{Key: fmt.Append(nil, "key", i), Value: make([]byte, valueBytes)})
 		must(t, err)
 		_, err = s.Apply(i+2, []statemachine.Entry{{Index: i + 2, Command: cmd}})
 		must(t, err)

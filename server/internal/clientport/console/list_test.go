@@ -33,7 +33,7 @@ func newStore(t *testing.T, keys []string) *testStore {
 	}
 	t.Cleanup(func() { s.Close() })
 	for _, key := range keys {
-		s.apply(kv.EncodePut(&pb.PutRequest{Key: []byte(key)}))
+		s.apply(kv.Encode(&pb.PutRequest{Key: []byte(key)}))
 	}
 	return s
 }
@@ -65,13 +65,13 @@ func (s *testStore) addUser(permissions []*authpb.Permission) user {
 			&pb.AuthUserAddRequest{Name: name, Options: &authpb.UserAddOptions{NoPassword: true}},
 			&pb.AuthUserGrantRoleRequest{User: name, Role: name},
 		} {
-			s.apply(kv.EncodeAuth(r))
+			s.apply(kv.Encode(r))
 		}
 	}
 	for _, p := range permissions {
-		s.apply(kv.EncodeAuth(&pb.AuthRoleGrantPermissionRequest{Name: "ann", Perm: p}))
+		s.apply(kv.Encode(&pb.AuthRoleGrantPermissionRequest{Name: "ann", Perm: p}))
 	}
-	s.apply(kv.EncodeAuth(&pb.AuthEnableRequest{}))
+	s.apply(kv.Encode(&pb.AuthEnableRequest{}))
 	return user{s.Auth(), kv.Caller{Name: "ann", Revision: s.Auth().Revision()}}
 }
 

@@ -14,8 +14,8 @@ import (
 
 // putLeased writes a key with a new lease.
 func (s *testStore) putLeased(key string, lease int64) {
-	s.apply(kv.EncodeLeaseGrant(&pb.LeaseGrantRequest{ID: lease, TTL: 60}))
-	s.apply(kv.EncodePut(&pb.PutRequest{Key: []byte(key), Lease: lease}))
+	s.apply(kv.Encode(&pb.LeaseGrantRequest{ID: lease, TTL: 60}))
+	s.apply(kv.Encode(&pb.PutRequest{Key: []byte(key), Lease: lease}))
 }
 
 func (s *testStore) wantLocks(r locksRequest, want string) {

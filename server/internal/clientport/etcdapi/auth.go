@@ -47,7 +47,7 @@ func changeAuth[Resp response](ctx context.Context, s *authService, r proto.Mess
 		}
 		defer c.Review(ctx) //nolint:errcheck // the periodic review repeats it
 	}
-	return write[Resp](ctx, s.Server, r, kv.EncodeAuth)
+	return write[Resp](ctx, s.Server, r)
 }
 
 // readAuth returns the current users and roles, and the caller. It uses a read index,
@@ -128,7 +128,7 @@ func (s *authService) grantToken(ctx context.Context, auth *kv.Auth, user string
 	r := &pb.InternalAuthenticateRequest{Name: c.Name, SimpleToken: hashSecret(secret)}
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
-	command, err := kv.EncodeAuth(r)
+	command, err := kv.Encode(r)
 	if err != nil {
 		return nil, s.toGRPC(err)
 	}

@@ -49,7 +49,7 @@ func behindRig(t *testing.T, came bool, as ...cluster.Status) *rig {
 	if err != nil {
 		t.Fatal(err)
 	}
-	put, err := kv.EncodePut(&pb.PutRequest{Key: []byte("secret"), Value: []byte("x")})
+	put, err := kv.Encode(&pb.PutRequest{Key: []byte("secret"), Value: []byte("x")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +59,7 @@ func behindRig(t *testing.T, came bool, as ...cluster.Status) *rig {
 		&pb.AuthUserGrantRoleRequest{User: "root", Role: "root"},
 		&pb.AuthEnableRequest{},
 	} {
-		cmd, err := kv.EncodeAuth(m)
+		cmd, err := kv.Encode(m)
 		if err != nil {
 			t.Fatal(err)
 		}

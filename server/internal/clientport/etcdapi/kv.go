@@ -23,9 +23,9 @@ func (s *kvService) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse,
 		return nil, s.toGRPC(err)
 	}
 	if r.GetPrevKv() {
-		return writeWithValues[*pb.PutResponse](ctx, s.Server, r, kv.EncodePut, (*estimate).put)
+		return writeWithValues[*pb.PutResponse](ctx, s.Server, r, (*estimate).put)
 	}
-	return write[*pb.PutResponse](ctx, s.Server, r, kv.EncodePut)
+	return write[*pb.PutResponse](ctx, s.Server, r)
 }
 
 func (s *kvService) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
@@ -33,9 +33,9 @@ func (s *kvService) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (
 		return nil, s.toGRPC(err)
 	}
 	if r.GetPrevKv() {
-		return writeWithValues[*pb.DeleteRangeResponse](ctx, s.Server, r, kv.EncodeDeleteRange, (*estimate).delete)
+		return writeWithValues[*pb.DeleteRangeResponse](ctx, s.Server, r, (*estimate).delete)
 	}
-	return write[*pb.DeleteRangeResponse](ctx, s.Server, r, kv.EncodeDeleteRange)
+	return write[*pb.DeleteRangeResponse](ctx, s.Server, r)
 }
 
 // Txn implements etcd's KV.Txn. A transaction that only reads is not proposed.
@@ -48,9 +48,9 @@ func (s *kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse,
 			return nil, err
 		}
 		if returnsValues(r) {
-			return writeWithValues[*pb.TxnResponse](ctx, s.Server, r, kv.EncodeTxn, (*estimate).txn)
+			return writeWithValues[*pb.TxnResponse](ctx, s.Server, r, (*estimate).txn)
 		}
-		return write[*pb.TxnResponse](ctx, s.Server, r, kv.EncodeTxn)
+		return write[*pb.TxnResponse](ctx, s.Server, r)
 	}
 	var resp *pb.TxnResponse
 	mayRead := func(a *kv.Auth, c kv.Caller) error { return a.MayReadTxn(c, r) }
@@ -95,7 +95,7 @@ func allOps(t *pb.TxnRequest, ok func(*pb.RequestOp) bool) bool {
 // has deleted the compacted revisions, even if they were compacted by an earlier request.
 // The request timeout does not apply to this wait.
 func (s *kvService) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
-	resp, err := write[*pb.CompactionResponse](ctx, s.Server, r, kv.EncodeCompaction)
+	resp, err := write[*pb.CompactionResponse](ctx, s.Server, r)
 	if r.Physical && (err == nil || errors.Is(err, kv.ErrCompacted)) {
 		if err := s.awaitPurged(ctx); err != nil {
 			return nil, s.toGRPC(err)

@@ -41,7 +41,7 @@ func (s *leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) 
 	for grant.ID == 0 {
 		grant.ID = rand.Int64()
 	}
-	return write[*pb.LeaseGrantResponse](ctx, s.Server, grant, kv.EncodeLeaseGrant)
+	return write[*pb.LeaseGrantResponse](ctx, s.Server, grant)
 }
 
 // LeaseRevoke implements etcd's Lease.LeaseRevoke. It checks the permission before proposing, although the state
@@ -62,7 +62,7 @@ func (s *leaseService) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest
 	if errors.Is(err, kv.ErrPermissionDenied) {
 		return nil, err
 	}
-	return write[*pb.LeaseRevokeResponse](ctx, s.Server, &pb.LeaseRevokeRequest{ID: r.GetID()}, kv.EncodeLeaseRevoke)
+	return write[*pb.LeaseRevokeResponse](ctx, s.Server, &pb.LeaseRevokeRequest{ID: r.GetID()})
 }
 
 func (s *leaseService) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {

@@ -68,7 +68,7 @@ func (s *maintenanceService) Status(context.Context, *pb.StatusRequest) (*pb.Sta
 // uses a read index, whereas etcd proposes an entry.
 func (s *maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	if r.GetAction() != pb.AlarmRequest_GET {
-		return write[*pb.AlarmResponse](ctx, s.Server, r, kv.EncodeAlarm)
+		return write[*pb.AlarmResponse](ctx, s.Server, r)
 	}
 	if err := s.readIndex(ctx); err != nil {
 		return nil, s.toGRPC(err)

@@ -79,7 +79,7 @@ func TestWhoMayDoWhatWithLeases(t *testing.T) {
 	ctx := testContext(t)
 	root := r.as(t, "root")
 	for id, key := range map[int64]string{7: "a", 8: "x", 9: ""} {
-		cmd, err := kv.EncodeLeaseGrant(&pb.LeaseGrantRequest{ID: id, TTL: 60})
+		cmd, err := kv.Encode(&pb.LeaseGrantRequest{ID: id, TTL: 60})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -58,7 +58,7 @@ func (s *Server) admitGrowth(ctx context.Context, req any) error {
 		return a.GetAlarm() == alarm.Alarm && a.GetMemberID() == alarm.MemberID
 	})
 	if !isRaised { // otherwise clients that retry would fill the log with alarms
-		_, _ = write[*pb.AlarmResponse](ctx, s, alarm, kv.EncodeAlarm) // this member refuses the request in any case
+		_, _ = write[*pb.AlarmResponse](ctx, s, alarm) // this member refuses the request in any case
 	}
 	return rpctypes.ErrGRPCNoSpace
 }

@@ -24,7 +24,7 @@ type response interface {
 
 // write proposes r on behalf of the calling user, and returns the state machine's response. It returns etcd's errors,
 // ready to send to the client.
-func write[Resp response, Req any](ctx context.Context, s *Server, r Req, encode func(Req) ([]byte, error)) (Resp, error) {
+func write[Resp response](ctx context.Context, s *Server, r proto.Message) (Resp, error) {
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
 	c, err := s.caller(ctx)
@@ -32,13 +32,13 @@ func write[Resp response, Req any](ctx context.Context, s *Server, r Req, encode
 		var none Resp
 		return none, s.toGRPC(err)
 	}
-	return writeAs[Resp](ctx, s, c, r, encode)
+	return writeAs[Resp](ctx, s, c, r)
 }
 
 // writeAs is like [write], for a caller that has already been identified. ctx must have a deadline.
-func writeAs[Resp response, Req any](ctx context.Context, s *Server, c kv.Caller, r Req, encode func(Req) ([]byte, error)) (Resp, error) {
+func writeAs[Resp response](ctx context.Context, s *Server, c kv.Caller, r proto.Message) (Resp, error) {
 	var none Resp
-	cmd, err := encode(r)
+	cmd, err := kv.Encode(r)
 	if err != nil {
 		return none, s.toGRPC(err)
 	}
@@ -63,7 +63,7 @@ func writeAs[Resp response, Req any](ctx context.Context, s *Server, c kv.Caller
 	// The command has had no effect if the users changed before it was applied.
 	if errors.Is(reply.Err, kv.ErrUserEmpty) || errors.Is(reply.Err, kv.ErrAuthOldRevision) {
 		if _, c, reply.Err = s.reidentify(ctx, c, reply.Err); reply.Err == nil {
-			return writeAs[Resp](ctx, s, c, r, encode)
+			return writeAs[Resp](ctx, s, c, r)
 		}
 	}
 	if reply.Err != nil {

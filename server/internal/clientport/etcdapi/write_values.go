@@ -13,8 +13,8 @@ import (
 // writeWithValues is like [write], for a request whose response may hold keys and values. The state machine can't wait
 // for memory, so memory for the response is reserved before the request is proposed. size estimates how much this type
 // of request needs.
-func writeWithValues[Resp response, Req any](
-	ctx context.Context, s *Server, r Req, encode func(Req) ([]byte, error), size func(*estimate, Req) int64,
+func writeWithValues[Resp response, Req proto.Message](
+	ctx context.Context, s *Server, r Req, size func(*estimate, Req) int64,
 ) (resp Resp, err error) {
 	c, err := s.caller(ctx)
 	if err != nil {
@@ -42,7 +42,7 @@ func writeWithValues[Resp response, Req any](
 	}
 	limited, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
-	resp, err = writeAs[Resp](limited, s, c, r, encode)
+	resp, err = writeAs[Resp](limited, s, c, r)
 	switch n := int64(proto.Size(resp)); {
 	case err != nil || n <= budget.Small:
 		held.Release()

@@ -119,20 +119,8 @@ const minLeaseTTL = 2
 // encode returns the command for r, or nil if r doesn't change the store.
 func (r request) encode() (command []byte, err error) {
 	switch {
-	case r.Put != nil:
-		return kv.EncodePut(r.Put)
-	case r.DeleteRange != nil:
-		return kv.EncodeDeleteRange(r.DeleteRange)
-	case r.Txn != nil:
-		return kv.EncodeTxn(r.Txn)
-	case r.Compaction != nil:
-		return kv.EncodeCompaction(r.Compaction)
-	case r.Alarm != nil:
-		return kv.EncodeAlarm(r.Alarm)
 	case r.LeaseGrant != nil:
-		return kv.EncodeLeaseGrant(&pb.LeaseGrantRequest{ID: r.LeaseGrant.ID, TTL: max(r.LeaseGrant.TTL, minLeaseTTL)})
-	case r.LeaseRevoke != nil: // etcd revokes an expired lease as root
-		return kv.EncodeLeaseRevoke(r.LeaseRevoke)
+		return kv.Encode(&pb.LeaseGrantRequest{ID: r.LeaseGrant.ID, TTL: max(r.LeaseGrant.TTL, minLeaseTTL)})
 	case r.LeaseCheckpoint != nil:
 		return kv.EncodeLeaseCheckpoint(1, r.index, r.LeaseCheckpoint)
 	case r.AuthUserAdd != nil && r.AuthUserAdd.HashedPassword == "" && !r.AuthUserAdd.GetOptions().GetNoPassword():
@@ -146,12 +134,14 @@ func (r request) encode() (command []byte, err error) {
 		return nil, err
 	}
 	for _, m := range []proto.Message{
+		r.Put, r.DeleteRange, r.Txn, r.Compaction, r.Alarm,
+		r.LeaseRevoke, // etcd revokes an expired lease as root
 		r.AuthEnable, r.AuthDisable,
 		r.AuthUserAdd, r.AuthUserDelete, r.AuthUserChangePassword, r.AuthUserGrantRole, r.AuthUserRevokeRole,
 		r.AuthRoleAdd, r.AuthRoleDelete, r.AuthRoleGrantPermission, r.AuthRoleRevokePermission,
 	} {
 		if m.ProtoReflect().IsValid() {
-			return kv.EncodeAuth(m)
+			return kv.Encode(m)
 		}
 	}
 	if len(r.ProtoReflect().GetUnknown()) > 0 {

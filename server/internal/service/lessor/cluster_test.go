@@ -112,9 +112,9 @@ func (w *world) propose(cmd []byte, err error) kv.Reply {
 // grant grants a lease and attaches two keys.
 func (w *world) grant(id, ttl int64) {
 	w.t.Helper()
-	w.propose(kv.EncodeLeaseGrant(&pb.LeaseGrantRequest{ID: id, TTL: ttl}))
+	w.propose(kv.Encode(&pb.LeaseGrantRequest{ID: id, TTL: ttl}))
 	for i := range 2 {
-		r := w.propose(kv.EncodePut(&pb.PutRequest{Key: fmt.Appendf(nil, "%d/%d", id, i), Lease: id}))
+		r := w.propose(kv.Encode(&pb.PutRequest{Key: fmt.Appendf(nil, "%d/%d", id, i), Lease: id}))
 		if r.Err != nil {
 			w.t.Fatal(r.Err)
 		}
@@ -368,7 +368,7 @@ func TestRate(t *testing.T) {
 		const all = 3000
 		var group sync.WaitGroup
 		for id := range int64(all) {
-			group.Go(func() { w.propose(kv.EncodeLeaseGrant(&pb.LeaseGrantRequest{ID: id + 1, TTL: 10})) })
+			group.Go(func() { w.propose(kv.Encode(&pb.LeaseGrantRequest{ID: id + 1, TTL: 10})) })
 		}
 		group.Wait()
 		ids := w.keeper(w.Leader(w.ctx).Name).Leases()

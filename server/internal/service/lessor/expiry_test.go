@@ -30,9 +30,9 @@ func TestUnappliedRevocationsAreLimitedByTheirKeys(t *testing.T) {
 		propose := n.mustPropose(t)
 		const work, waiting = batchWork / 2, 3
 		for i := range int64(minPendingWork/work + waiting) {
-			propose(kv.EncodeLeaseGrant(&pb.LeaseGrantRequest{ID: 100 + i, TTL: 2}))
+			propose(kv.Encode(&pb.LeaseGrantRequest{ID: 100 + i, TTL: 2}))
 			for key := range work - leaseWork {
-				propose(kv.EncodePut(&pb.PutRequest{Key: fmt.Append(nil, i, key), Lease: 100 + i}))
+				propose(kv.Encode(&pb.PutRequest{Key: fmt.Append(nil, i, key), Lease: 100 + i}))
 			}
 		}
 		time.Sleep(10 * time.Second) // the fake node reports that nothing is applied
@@ -57,7 +57,7 @@ func TestSlowCommitsDoNotSlowExpiry(t *testing.T) {
 		n.mu.Unlock()
 		time.Sleep(checkInterval / 5) // the leases end between two checks
 		for i := range int64(leases) {
-			n.mustPropose(t)(kv.EncodeLeaseGrant(&pb.LeaseGrantRequest{ID: 100 + i, TTL: 2}))
+			n.mustPropose(t)(kv.Encode(&pb.LeaseGrantRequest{ID: 100 + i, TTL: 2}))
 		}
 		for len(n.store.Leases()) > leases {
 			time.Sleep(n.commitTime)
@@ -89,11 +89,11 @@ func TestRevocationInFlightIsNotRepeated(t *testing.T) {
 		n.mu.Lock()
 		n.glance.Applied, n.commitTime = math.MaxUint64, revokeRetry+3*checkInterval
 		n.mu.Unlock()
-		n.mustPropose(t)(kv.EncodeLeaseGrant(&pb.LeaseGrantRequest{ID: 100, TTL: 2}))
+		n.mustPropose(t)(kv.Encode(&pb.LeaseGrantRequest{ID: 100, TTL: 2}))
 		for len(n.store.Leases()) > 1 {
 			time.Sleep(checkInterval / 5)
 		}
-		n.mustPropose(t)(kv.EncodeLeaseGrant(&pb.LeaseGrantRequest{ID: 100, TTL: 60}))
+		n.mustPropose(t)(kv.Encode(&pb.LeaseGrantRequest{ID: 100, TTL: 60}))
 		time.Sleep(2 * n.commitTime)
 		if len(n.store.Leases()) != 2 {
 			t.Error("the new lease was revoked")

@@ -134,7 +134,7 @@ func alone(t *testing.T, tell func(t *testing.T, n *fakeNode, k *Keeper)) {
 		}
 		k := NewKeeper(Config{Node: n, Store: n.store, RequestTimeout: 7 * time.Second, Logger: slog.New(slog.DiscardHandler)})
 		n.elect(t, k, 3)
-		cmd, err := kv.EncodeLeaseGrant(&pb.LeaseGrantRequest{ID: 7, TTL: 60})
+		cmd, err := kv.Encode(&pb.LeaseGrantRequest{ID: 7, TTL: 60})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -104,7 +104,7 @@ func ClearAlarm(ctx context.Context, m *service.Member, kind pb.AlarmType, id cl
 }
 
 func propose(ctx context.Context, m *service.Member, action pb.AlarmRequest_AlarmAction, kind pb.AlarmType, id cluster.NodeID) error {
-	cmd, err := kv.EncodeAlarm(&pb.AlarmRequest{Action: action, Alarm: kind, MemberID: uint64(id)})
+	cmd, err := kv.Encode(&pb.AlarmRequest{Action: action, Alarm: kind, MemberID: uint64(id)})
 	if err != nil {
 		return err
 	}

@@ -148,7 +148,7 @@ func (c *compactor) compact(ctx context.Context, rev int64) bool {
 	if c.avoidWrites != nil && c.avoidWrites() {
 		return false
 	}
-	cmd, err := kv.EncodeCompaction(&pb.CompactionRequest{Revision: rev})
+	cmd, err := kv.Encode(&pb.CompactionRequest{Revision: rev})
 	if err == nil {
 		err = service.Propose(ctx, c.node, c.timeout, cmd)
 	}

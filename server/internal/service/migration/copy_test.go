@@ -78,15 +78,15 @@ func (n *fakeNode) writeRandomly(rnd *rand.Rand) {
 	current, _ := n.store.Revision()
 	switch rnd.IntN(10) {
 	case 0:
-		n.apply(kv.EncodeDeleteRange(del))
+		n.apply(kv.Encode(del))
 	case 1:
-		n.apply(kv.EncodeTxn(&pb.TxnRequest{Success: []*pb.RequestOp{
+		n.apply(kv.Encode(&pb.TxnRequest{Success: []*pb.RequestOp{
 			{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: del}}, {Request: &pb.RequestOp_RequestPut{RequestPut: put}},
 		}}))
 	case 2:
-		n.apply(kv.EncodeCompaction(&pb.CompactionRequest{Revision: max(1, current-rnd.Int64N(4))}))
+		n.apply(kv.Encode(&pb.CompactionRequest{Revision: max(1, current-rnd.Int64N(4))}))
 	default:
-		n.apply(kv.EncodePut(put))
+		n.apply(kv.Encode(put))
 	}
 }
 
@@ -117,7 +117,7 @@ func TestInterruptedCopiesConverge(t *testing.T) {
 			t.Parallel()
 			rnd, source, target := rand.New(rand.NewPCG(seed, 0)), newFakeNode(t), newFakeNode(t)
 			for id := range int64(2) {
-				source.apply(kv.EncodeLeaseGrant(&pb.LeaseGrantRequest{ID: id + 1, TTL: 60}))
+				source.apply(kv.Encode(&pb.LeaseGrantRequest{ID: id + 1, TTL: 60}))
 			}
 			target.apply(kv.EncodeMigration(&migrationstate.Step{Control: &migrationstate.Control{Phase: migrationstate.Following}}))
 			target.interrupt = func(step *migrationstate.Step) bool {
@@ -183,9 +183,9 @@ func TestComparisonFindsDifferences(t *testing.T) {
 			n := newFakeNode(t)
 			for _, op := range append(writes{"a1", "b1"}, w...) {
 				if len(op) == 1 {
-					n.apply(kv.EncodeDeleteRange(&pb.DeleteRangeRequest{Key: []byte(op)}))
+					n.apply(kv.Encode(&pb.DeleteRangeRequest{Key: []byte(op)}))
 				} else {
-					n.apply(kv.EncodePut(&pb.PutRequest{Key: []byte(op[:1]), Value: []byte(op[1:])}))
+					n.apply(kv.Encode(&pb.PutRequest{Key: []byte(op[:1]), Value: []byte(op[1:])}))
 				}
 			}
 			return n.store

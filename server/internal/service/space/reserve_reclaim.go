@@ -174,7 +174,7 @@ func (r *Reserve) reclaim(ctx context.Context) {
 func (r *Reserve) snapshot(ctx context.Context) {
 	defer r.snapshotRewrites.Store(r.store.Files().Rewrites)
 	// Propose a command that changes nothing, because a new snapshot needs a new log index.
-	command, err := kv.EncodeAlarm(&pb.AlarmRequest{Action: pb.AlarmRequest_GET})
+	command, err := kv.Encode(&pb.AlarmRequest{Action: pb.AlarmRequest_GET})
 	if err == nil && r.m.Node.Glance().Leader != 0 {
 		_ = service.Propose(ctx, r.m.Node, r.m.ElectionTimeout, command) // other commands may have been applied
 	}

@@ -38,24 +38,7 @@ func (c *clients) ask(client int, p *process, r proto.Message, done func(*attemp
 
 // encode returns the command for a request that writes.
 func encode(r proto.Message) []byte {
-	var cmd []byte
-	var err error
-	switch r := r.(type) {
-	case *pb.PutRequest:
-		cmd, err = kv.EncodePut(r)
-	case *pb.DeleteRangeRequest:
-		cmd, err = kv.EncodeDeleteRange(r)
-	case *pb.TxnRequest:
-		cmd, err = kv.EncodeTxn(r)
-	case *pb.CompactionRequest:
-		cmd, err = kv.EncodeCompaction(r)
-	case *pb.LeaseGrantRequest:
-		cmd, err = kv.EncodeLeaseGrant(r)
-	case *pb.LeaseRevokeRequest:
-		cmd, err = kv.EncodeLeaseRevoke(r)
-	default:
-		err = fmt.Errorf("no command of a %T", r)
-	}
+	cmd, err := kv.Encode(r)
 	if err != nil {
 		panic(err) // plain data can always be encoded
 	}
