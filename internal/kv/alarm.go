@@ -15,10 +15,8 @@ import (
 
 // Alarms returns the raised alarms, sorted by kind and member. The caller must not
 // modify them. The list is empty while the store is not open.
-func (s *Store) Alarms() []*pb.AlarmMember { return s.cached.raisedAlarms() }
-
-func (c *cachedState) raisedAlarms() []*pb.AlarmMember {
-	if l := c.alarms.Load(); l != nil {
+func (s *Store) Alarms() []*pb.AlarmMember {
+	if l := s.alarms.Load(); l != nil {
 		return *l
 	}
 	return nil
@@ -27,7 +25,7 @@ func (c *cachedState) raisedAlarms() []*pb.AlarmMember {
 // loadAlarms reads the alarms of a database that is being opened.
 func (a *applier) loadAlarms(d *engine.Database) error {
 	alarms, err := readAlarms(d.DB)
-	a.cached.alarms.Store(&alarms)
+	a.store.alarms.Store(&alarms)
 	return err
 }
 
@@ -46,7 +44,7 @@ func readAlarms(r pebble.Reader) ([]*pb.AlarmMember, error) {
 // runAlarm raises, clears or lists alarms. As in etcd, the response lists a raised alarm
 // even if it was active before, and is empty if an alarm to be cleared was not active.
 func (a *applier) runAlarm(r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
-	raised := a.cached.raisedAlarms()
+	raised := a.store.Alarms()
 	next := alarmsAfter(raised, r)
 	resp := &pb.AlarmResponse{Header: a.header()}
 	switch action := r.GetAction(); {
@@ -87,10 +85,10 @@ func (a *applier) setAlarms(list []*pb.AlarmMember) error {
 	if err != nil {
 		return fmt.Errorf("encode alarms: %w", err)
 	}
-	old := a.cached.alarms.Load()
-	a.unversioned.onRollback(func() { a.cached.alarms.Store(old) })
+	old := a.store.alarms.Load()
+	a.unversioned.onRollback(func() { a.store.alarms.Store(old) })
 	a.setUnversioned(mvcc.AlarmsKey(), stored)
-	a.cached.alarms.Store(&list)
+	a.store.alarms.Store(&list)
 	return nil
 }
 
@@ -105,7 +103,7 @@ func byKindAndMember(a, b *pb.AlarmMember) int {
 // apply/corrupt.go), a transaction counts as a put if either branch may put, and reads
 // are served.
 func (a *applier) checkAlarms(c *command) error {
-	raised := a.cached.raisedAlarms()
+	raised := a.store.Alarms()
 	if len(raised) == 0 {
 		return nil
 	}

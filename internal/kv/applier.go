@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/status"
@@ -13,8 +12,8 @@ import (
 
 	"github.com/musterhq/muster/internal/kv/engine"
 	"github.com/musterhq/muster/internal/kv/journal"
+	"github.com/musterhq/muster/internal/kv/migrationstate"
 	"github.com/musterhq/muster/internal/kv/mvcc"
-	"github.com/musterhq/muster/internal/kv/watch"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -33,18 +32,17 @@ type applier struct {
 	putKeys     prefetched // of the puts of the current Apply call
 	txnKeys     prefetched // of the current transaction
 	expanded    expansions // of the current command
-	cached      *cachedState
-	hub         *watch.Hub
-	counters    *opCounters
+	store       *Store
 	limits      batchLimits
 	writer      mvcc.Writer
 	stateBuf    [engine.StateLen]byte // used by writeBatch
 
-	onCommit      func(time.Duration)                // Options.OnCommit
-	onExecute     func(Caller, proto.Message) func() // Options.OnExecute
-	onGrant       func(Lease)                        // Options.OnGrant
-	recentBytes   int                                // see mvcc.NewRecent
-	summaryLimits mvcc.SummaryLimits                 // zero: the defaults
+	auth      *Auth                  // as the current command sees it; readers use the published state
+	migration *migrationstate.Record // likewise
+	founding  engine.Founding        // likewise
+
+	recentBytes   int                // see mvcc.NewRecent
+	summaryLimits mvcc.SummaryLimits // zero: the defaults
 
 	database       *engine.Database // the database that Apply writes to
 	wanted         bool             // a caller waits for the response of the current command
@@ -76,12 +74,12 @@ func (a *applier) attach(d *engine.Database) error {
 	if a.quotas.Quotas, err = readQuotas(d.DB); err != nil {
 		return err
 	}
-	if a.cached.founding, err = engine.ReadFounding(d.DB); err != nil {
+	if a.founding, err = engine.ReadFounding(d.DB); err != nil {
 		return err
 	}
 	st := *d.State.Load()
-	st.Journal, st.Quotas, st.Founding = a.journal.State(), a.quotas.publish(), a.cached.founding
-	st.Auth, st.Migration, a.cached.migration = a.cached.auth, migration, migration
+	st.Journal, st.Quotas, st.Founding = a.journal.State(), a.quotas.publish(), a.founding
+	st.Auth, st.Migration, a.migration = a.auth, migration, migration
 	d.State.Store(&st)
 	// Find the newest stored revision. During a migration from etcd, it can be above the store's current revision.
 	newest := max(st.Current, migration.Last.Revision)
@@ -148,7 +146,7 @@ func (a *applier) finish() error {
 	a.putKeys.reset()
 	a.txnKeys.reset()
 	a.unversioned.reset()
-	a.cached.leases.changedKeys = nil
+	a.store.leases.changedKeys = nil
 	return errors.Join(a.Close(), a.disk.Close())
 }
 
@@ -219,7 +217,7 @@ func (a *applier) execute(e statemachine.Entry) (proto.Message, error) {
 	case c.initialRetention:
 		a.recordInitialRetention()
 		return a.header(), nil
-	case a.cached.founding.JumpAbove != 0:
+	case a.founding.JumpAbove != 0:
 		return nil, ErrJumpDue
 	case c.journal != nil:
 		return a.header(), a.journal.Apply(c.journal, a.baseRevision)
@@ -242,8 +240,8 @@ func (a *applier) execute(e statemachine.Entry) (proto.Message, error) {
 	if err := a.checkPermission(&c); err != nil {
 		return nil, err
 	}
-	if a.onExecute != nil && c.op != opPut {
-		if done := a.onExecute(c.caller, c.request); done != nil {
+	if a.store.opt.OnExecute != nil && c.op != opPut {
+		if done := a.store.opt.OnExecute(c.caller, c.request); done != nil {
 			defer done()
 		}
 	}

@@ -52,15 +52,15 @@ func (a *applier) loadAuth(d *engine.Database) error {
 	if err != nil {
 		return err
 	}
-	a.cached.auth = loaded
-	a.cached.tokens.ForgetAll() // this member may have missed changes of users
+	a.auth = loaded
+	a.store.opt.Tokens.ForgetAll() // this member may have missed changes of users
 	return nil
 }
 
 // checkPermission returns an error if the caller may not execute the command. It skips compactions, alarms and lease
 // grants, which the proposing member has already authorized.
 func (a *applier) checkPermission(c *command) error {
-	users := a.cached.auth
+	users := a.auth
 	if !users.Enabled() {
 		return nil
 	}
@@ -96,7 +96,7 @@ func mayRunAuth(users *Auth, c *command) error {
 
 // runAuth executes a login, or a request that changes users or roles.
 func (a *applier) runAuth(req proto.Message, index uint64) (proto.Message, error) {
-	next, changed, resp, err := a.cached.auth.Apply(req, index, a.header())
+	next, changed, resp, err := a.auth.Apply(req, index, a.header())
 	if err != nil {
 		return nil, err
 	}
@@ -104,12 +104,12 @@ func (a *applier) runAuth(req proto.Message, index uint64) (proto.Message, error
 	a.journalAuth(next, changed)
 	switch r := req.(type) {
 	case *pb.AuthDisableRequest:
-		a.cached.tokens.ForgetAll()
+		a.store.opt.Tokens.ForgetAll()
 	case *pb.InternalAuthenticateRequest:
-		a.cached.tokens.Grant(resp.(*pb.AuthenticateResponse).GetToken(), r.GetName())
+		a.store.opt.Tokens.Grant(resp.(*pb.AuthenticateResponse).GetToken(), r.GetName())
 	}
 	if user, ok := loggedOutBy(req); ok {
-		a.cached.tokens.Forget(user)
+		a.store.opt.Tokens.Forget(user)
 	}
 	return resp, nil
 }
@@ -130,7 +130,7 @@ func (a *applier) setAuth(next *Auth, changed []auth.Write) {
 	for _, r := range changed {
 		a.unversioned.set(string(r.Key), r.Value)
 	}
-	old := a.cached.auth
-	a.unversioned.onRollback(func() { a.cached.auth = old })
-	a.cached.auth = next
+	old := a.auth
+	a.unversioned.onRollback(func() { a.auth = old })
+	a.auth = next
 }

@@ -68,7 +68,7 @@ func grant(role, key, end string, kind authpb.Permission_Type) *pb.AuthRoleGrant
 func newAuthDriver(t testing.TB) (*driver, tokenMap) {
 	t.Helper()
 	d, tokens := newDriver(t), tokenMap{}
-	d.cached.tokens = tokens
+	d.opt.Tokens = tokens
 	for _, r := range []proto.Message{
 		&pb.AuthUserAddRequest{Name: "root", HashedPassword: "eA=="},
 		&pb.AuthUserGrantRoleRequest{User: "root", Role: "root"},
@@ -449,7 +449,7 @@ func TestAuthSurvivesRestartAndRestore(t *testing.T) {
 
 	other := New(smallOptions(disk))
 	tokens := tokenMap{"old": "ann"}
-	other.cached.tokens = tokens
+	other.opt.Tokens = tokens
 	_, err = other.Open("two")
 	must(t, err)
 	tokens["old"] = "ann"
@@ -495,7 +495,7 @@ func (w observedTokens) Grant(token, user string) { w.look(); w.tokenMap.Grant(t
 func TestAuthIsPublishedWithKeys(t *testing.T) {
 	d, tokens := newAuthDriver(t)
 	looked := false
-	d.cached.tokens = observedTokens{tokens, func() {
+	d.opt.Tokens = observedTokens{tokens, func() {
 		looked = true
 		if d.Auth().HasRole("bob", "ab") || d.get(all()).Count != 0 {
 			t.Error("changes are visible before they are committed")

@@ -86,7 +86,7 @@ func (a *applier) writePartialBatch() error {
 		return fmt.Errorf("write a part of revision %d: %w", a.baseRevision+1, err)
 	}
 	a.partialBatches++
-	a.hub.Stage(a.pending.Changes)
+	hubOf(a.store).Stage(a.pending.Changes)
 	a.pending.Reset()
 	a.firstChange = 0
 	if step := a.limits.afterBatch; step != nil {
@@ -104,16 +104,16 @@ func (a *applier) commit(st *engine.State) error {
 	if _, err := a.writeBatch(st); err != nil {
 		return fmt.Errorf("write revisions up to %d: %w", st.Current, err)
 	}
-	st.Auth, st.Migration, st.Journal = a.cached.auth, a.cached.migration, a.journal.State()
-	st.Quotas, st.KeyGrowth, st.Founding = a.quotas.publish(), a.keyGrowth, a.cached.founding
+	st.Auth, st.Migration, st.Journal = a.auth, a.migration, a.journal.State()
+	st.Quotas, st.KeyGrowth, st.Founding = a.quotas.publish(), a.keyGrowth, a.founding
 	a.cacheUnshipped()
 	a.database.Publish(st)
-	a.cached.leases.publish()
+	a.store.leases.publish()
 	// Notify the watches last, so that a client that receives an event can read at the event's revision.
 	if a.spansCalls {
-		a.hub.Reset(st.Current)
+		hubOf(a.store).Reset(st.Current)
 	} else {
-		a.hub.Publish(a.pending.Changes, st.Current)
+		hubOf(a.store).Publish(a.pending.Changes, st.Current)
 	}
 	return nil
 }
@@ -161,8 +161,8 @@ func (a *applier) writeBatch(st *engine.State) (size int, err error) {
 	if err := a.DB.Apply(b, pebble.NoSync); err != nil {
 		return 0, err
 	}
-	if a.onCommit != nil {
-		a.onCommit(time.Since(started))
+	if a.store.opt.OnCommit != nil {
+		a.store.opt.OnCommit(time.Since(started))
 	}
 	if a.pending.Imported && len(changes) > 0 {
 		d.Summary.Reset(changes[len(changes)-1].Main)
@@ -170,7 +170,7 @@ func (a *applier) writeBatch(st *engine.State) (size int, err error) {
 		d.Summary.Apply(changes)
 	}
 	d.Hot.Apply(changes)
-	a.cached.written.Add(written)
+	a.store.written.Add(written)
 	a.recent.Add(changes)
 	return b.Len(), nil
 }

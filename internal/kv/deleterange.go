@@ -26,7 +26,7 @@ func (a *applier) runDelete(r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, 
 // written in several Pebble batches, in key order.
 func (a *applier) deleteRange(r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
 	resp := &pb.DeleteRangeResponse{Header: &pb.ResponseHeader{}}
-	a.counters.deletes.Add(1)
+	a.store.counters.deletes.Add(1)
 	rest := keyrange.Of(r.GetKey(), r.GetRangeEnd())
 	leases := detachedLeases{span: rest}
 	var previous *[]*mvccpb.KeyValue
@@ -126,7 +126,7 @@ func (a *applier) detachRanges(d detachedLeases) {
 	}
 	a.deleteUnversionedRanges(ranges, func(yield func(string) bool) {
 		for lease := range d.leases {
-			for _, k := range a.cached.leases.changedKeysOf(lease) {
+			for _, k := range a.store.leases.changedKeysOf(lease) {
 				if !yield(k) {
 					return
 				}

@@ -18,7 +18,7 @@ func (s *Store) HasInitialRetention() bool { return engineOf(s).State().Founding
 
 // recordInitialRetention applies the command of [EncodeInitialRetention].
 func (a *applier) recordInitialRetention() {
-	f := a.cached.founding
+	f := a.founding
 	f.InitialRetention = true
 	a.setFounding(f)
 }
@@ -26,5 +26,5 @@ func (a *applier) recordInitialRetention() {
 // setFounding replaces the record of the cluster's creation. The current command must not be refused afterwards.
 func (a *applier) setFounding(f engine.Founding) {
 	a.setUnversioned(engine.FoundingKey(), f.Encode())
-	a.cached.founding = f
+	a.founding = f
 }

@@ -175,18 +175,18 @@ func (s *Store) checkCachedState(t testing.TB, newest map[string]mvcc.Meta) {
 	t.Helper()
 	d := &engine.Database{DB: s.engine().Live().DB}
 	d.State.Store(&engine.State{})
-	fresh := applier{cached: &cachedState{tokens: noTokens{}}}
+	fresh := applier{store: &Store{opt: Options{Tokens: noTokens{}}}}
 	must(t, fresh.attach(d))
-	is, want := s.applier().cached, fresh.cached
+	is, want := s, fresh.store
 	if !maps.Equal(is.leases.byID, want.leases.byID) || is.leases.term != want.leases.term || is.leases.seq != want.leases.seq {
 		t.Fatalf("leases in memory %v, on disk %v", is.leases.byID, want.leases.byID)
 	}
-	alarms := func(k *cachedState) *pb.AlarmResponse { return &pb.AlarmResponse{Alarms: k.raisedAlarms()} }
+	alarms := func(k *Store) *pb.AlarmResponse { return &pb.AlarmResponse{Alarms: k.Alarms()} }
 	if !proto.Equal(alarms(is), alarms(want)) {
-		t.Fatalf("alarms in memory %v, on disk %v", is.raisedAlarms(), want.raisedAlarms())
+		t.Fatalf("alarms in memory %v, on disk %v", is.Alarms(), want.Alarms())
 	}
-	checkAuth(t, is.auth, want.auth)
-	if s.Auth() != is.auth {
+	checkAuth(t, s.applier().auth, fresh.auth)
+	if s.Auth() != s.applier().auth {
 		t.Fatal("the published users and roles are outdated")
 	}
 	for key := range newest {

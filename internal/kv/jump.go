@@ -75,7 +75,7 @@ func EncodeJump(revision int64) []byte {
 
 // jump applies a command of [EncodeJump].
 func (a *applier) jump(revision int64) error {
-	f := a.cached.founding
+	f := a.founding
 	if f.JumpAbove == 0 {
 		return nil
 	}
@@ -94,7 +94,7 @@ func (a *applier) bump(by int64) error {
 	if by <= 0 {
 		return ErrBadCommand
 	}
-	if !a.cached.migration.ReadOnly() {
+	if !a.migration.ReadOnly() {
 		a.raiseRevision(a.baseRevision+max(0, min(by, maxBumpedRevision-a.baseRevision)), true)
 	}
 	return nil

@@ -68,7 +68,7 @@ type leaseChange struct {
 
 // Lease returns the lease with this ID, if it exists.
 func (s *Store) Lease(id int64) (Lease, bool) {
-	l := &s.cached.leases
+	l := &s.leases
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	lease, ok := l.byID[id]
@@ -77,7 +77,7 @@ func (s *Store) Lease(id int64) (Lease, bool) {
 
 // Leases returns all leases, sorted by ID.
 func (s *Store) Leases() []Lease {
-	l := &s.cached.leases
+	l := &s.leases
 	l.mu.RLock()
 	list := l.unsorted()
 	l.mu.RUnlock() // the applier must not wait for the sorting
@@ -98,7 +98,7 @@ func sortByID(list []Lease) []Lease {
 // FollowLeases calls f.LeasesReplaced with all leases, and then notifies f of every
 // change. f replaces the previously registered [LeaseFollower]; nil unregisters it.
 func (s *Store) FollowLeases(f LeaseFollower) {
-	l := &s.cached.leases
+	l := &s.leases
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.follower = f
@@ -186,7 +186,7 @@ func (a *applier) loadLeases(d *engine.Database) error {
 	if err != nil {
 		return err
 	}
-	l := &a.cached.leases
+	l := &a.store.leases
 	l.term, l.seq = 0, 0
 	if ok {
 		if len(stored) != 16 {

@@ -26,9 +26,9 @@ func (a *applier) grant(r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error)
 	a.setUnversioned(mvcc.LeaseKey(l.ID), encodeLease(l))
 	a.leaseChanged(l, LeaseFollower.LeaseGranted)
 	a.entry.Leases = append(a.entry.Leases, etcdsnap.Lease(l))
-	a.counters.grants.Add(1)
-	if a.onGrant != nil {
-		a.onGrant(l)
+	a.store.counters.grants.Add(1)
+	if a.store.opt.OnGrant != nil {
+		a.store.opt.OnGrant(l)
 	}
 	return &pb.LeaseGrantResponse{Header: a.header(), ID: l.ID, TTL: l.TTL}, nil
 }
@@ -37,7 +37,7 @@ func (a *applier) grant(r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error)
 // is the proposing leader's Raft term if the lease has expired, or 0 if a client revokes
 // it.
 func (a *applier) revoke(term uint64, id int64) (*pb.LeaseRevokeResponse, error) {
-	if term != 0 && term != a.cached.leases.term {
+	if term != 0 && term != a.store.leases.term {
 		return nil, ErrLeaseTerm
 	}
 	if id == 0 {
@@ -63,7 +63,7 @@ func (a *applier) revoke(term uint64, id int64) (*pb.LeaseRevokeResponse, error)
 	a.detachRanges(leases)
 	a.removeLease(id)
 	a.entry.Revoked = append(a.entry.Revoked, id)
-	a.counters.revocations.Add(1)
+	a.store.counters.revocations.Add(1)
 	return &pb.LeaseRevokeResponse{Header: &pb.ResponseHeader{Revision: a.Rev}}, nil
 }
 
@@ -78,7 +78,7 @@ func (a *applier) removeLease(id int64) {
 // must not keep the slice.
 func (a *applier) attached(id int64, visit func(key []byte) error) error {
 	lower, upper := mvcc.AttachmentBounds(id)
-	return a.scanUnversioned(a.cached.leases.changedKeysOf(id), lower, upper, func(key, _ []byte) error {
+	return a.scanUnversioned(a.store.leases.changedKeysOf(id), lower, upper, func(key, _ []byte) error {
 		user, err := mvcc.AttachedKey(key)
 		if err != nil {
 			return err
@@ -90,7 +90,7 @@ func (a *applier) attached(id int64, visit func(key []byte) error) error {
 // checkpoint stores the leases' remaining TTLs, as reported by the leader of the given term. See
 // [EncodeLeaseCheckpoint].
 func (a *applier) checkpoint(term, seq uint64, r *pb.LeaseCheckpointRequest) (*pb.LeaseCheckpointResponse, error) {
-	leases := &a.cached.leases
+	leases := &a.store.leases
 	oldTerm, oldSeq := leases.term, leases.seq
 	if !(leaseOrder{term, seq}).follows(leaseOrder{oldTerm, oldSeq}) {
 		return nil, ErrLeaseTerm
@@ -119,7 +119,7 @@ func (a *applier) checkpoint(term, seq uint64, r *pb.LeaseCheckpointRequest) (*p
 // leaseChanged queues a lease change, to be published when the current Apply call commits. The notify parameter is the
 // LeaseFollower method to call at that point, or nil if the lease was deleted.
 func (a *applier) leaseChanged(l Lease, notify func(LeaseFollower, Lease)) {
-	leases := &a.cached.leases
+	leases := &a.store.leases
 	n := len(leases.changes)
 	a.unversioned.onRollback(func() { leases.changes = leases.changes[:n] })
 	leases.changes = append(leases.changes, leaseChange{l, notify})
@@ -131,7 +131,7 @@ func (a *applier) lease(id int64) (Lease, bool, error) {
 	key := mvcc.LeaseKey(id)
 	stored, changed := a.unversioned.values[string(key)]
 	if !changed {
-		l, ok := a.cached.leases.byID[id]
+		l, ok := a.store.leases.byID[id]
 		return l, ok, nil
 	}
 	if stored == nil {
@@ -171,6 +171,6 @@ func (a *applier) moveAttachment(key []byte, from, to int64) {
 func (a *applier) setAttachment(lease int64, key, value []byte) {
 	var buf [128]byte
 	k := string(mvcc.AppendAttachment(buf[:0], lease, key))
-	a.cached.leases.addChangedKey(lease, k)
+	a.store.leases.addChangedKey(lease, k)
 	a.unversioned.set(k, value)
 }

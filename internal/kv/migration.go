@@ -88,10 +88,10 @@ func (s *Store) MigratedAuth() etcdsnap.Auth { return exportAuth(s.Auth()) }
 // checkMigration returns an error if a migration forbids the command. Alarms and logins
 // remain possible.
 func (a *applier) checkMigration(c *command) error {
-	if _, login := c.request.(*pb.InternalAuthenticateRequest); login || c.op == opAlarm || !a.cached.migration.ReadOnly() {
+	if _, login := c.request.(*pb.InternalAuthenticateRequest); login || c.op == opAlarm || !a.migration.ReadOnly() {
 		return nil
 	}
-	if a.cached.migration.Phase == migrationstate.Aborted {
+	if a.migration.Phase == migrationstate.Aborted {
 		return ErrMigrationAborted
 	}
 	return ErrMigrating
@@ -103,7 +103,7 @@ var errStaleStep = errors.New("the store or the migration has changed meanwhile;
 
 // fits reports whether step can be applied, given the store's current revision and migration state.
 func (a *applier) fits(step *migrationstate.Step) bool {
-	r := a.cached.migration
+	r := a.migration
 	switch {
 	case step.Seq != r.Seq:
 		return false
@@ -126,7 +126,7 @@ func (a *applier) migrate(step *migrationstate.Step) error {
 	if !a.fits(step) {
 		return errStaleStep
 	}
-	r, oldRevision, oldCompacted := *a.cached.migration, a.baseRevision, a.Compacted
+	r, oldRevision, oldCompacted := *a.migration, a.baseRevision, a.Compacted
 	if step.Control != nil {
 		r.Copied = r.Copied && r.ReadOnly()
 		r.Control, r.Seq = *step.Control, r.Seq+1
@@ -171,7 +171,7 @@ func (a *applier) migrate(step *migrationstate.Step) error {
 		return fmt.Errorf("encode the state of the migration: %w", err)
 	}
 	a.setUnversioned(engine.MigrationKey(), stored)
-	a.cached.migration = &r
+	a.migration = &r
 	return nil
 }
 
@@ -210,11 +210,11 @@ func (a *applier) importLeases(leases []etcdsnap.Lease) {
 
 // importAuth replaces all users and roles.
 func (a *applier) importAuth(imported etcdsnap.Auth) error {
-	next, changed, err := auth.Replace(a.cached.auth, imported.Enabled, imported.Revision, imported.Users, imported.Roles)
+	next, changed, err := auth.Replace(a.auth, imported.Enabled, imported.Revision, imported.Users, imported.Roles)
 	if err != nil {
 		return err
 	}
 	a.setAuth(next, changed)
-	a.cached.tokens.ForgetAll()
+	a.store.opt.Tokens.ForgetAll()
 	return nil
 }

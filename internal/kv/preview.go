@@ -197,7 +197,7 @@ func (s *Store) LeaseOutlook(id int64, committed uint64) LeaseOutlook {
 	if missing.overlaps(engineOf(s).State().Applied, math.MaxUint64) {
 		return LeaseOutlook{}
 	}
-	l := &s.cached.leases
+	l := &s.leases
 	l.mu.RLock()
 	lease, exists := l.byID[id]
 	order := l.published

@@ -58,8 +58,8 @@ func (a *applier) put(p *pb.PutRequest) (resp *pb.PutResponse, err error) {
 	}
 	a.moveAttachment(p.GetKey(), prev.Lease, lease)
 	a.quotas.noteChange(p.GetKey(), amountOf(p.GetKey(), &prev), mvcc.AmountOfKey(p.GetKey(), len(value)))
-	a.counters.puts.Add(1)
-	a.counters.putBytes.Add(uint64(len(p.GetKey()) + len(value)))
+	a.store.counters.puts.Add(1)
+	a.store.counters.putBytes.Add(uint64(len(p.GetKey()) + len(value)))
 	if err := a.write(p.GetKey(), value, m); err != nil {
 		return nil, err
 	}

@@ -33,7 +33,7 @@ func (s *Store) Counts() Counts {
 
 // CountLeases returns the number of leases.
 func (s *Store) CountLeases() int {
-	l := &s.cached.leases
+	l := &s.leases
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return len(l.byID)
@@ -61,7 +61,7 @@ func (s *Store) Used() int64 {
 
 // Written returns the number of bytes written since the store was created. It is cheap,
 // so callers can use it to estimate the store's growth between calls of [Store.Used].
-func (s *Store) Written() int64 { return s.cached.written.Load() }
+func (s *Store) Written() int64 { return s.written.Load() }
 
 // Purged waits until the history that was compacted before the call is deleted on
 // this member, and the deletion is durable. It does not wait for history that the server's

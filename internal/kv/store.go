@@ -6,6 +6,8 @@ import (
 	"math"
 	"sync/atomic"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/musterhq/muster/internal/kv/engine"
 	"github.com/musterhq/muster/internal/kv/mvcc"
 	"github.com/musterhq/muster/internal/kv/watch"
@@ -30,7 +32,11 @@ type Store struct {
 	// then need over a second for Pebble's generic types, in each package that uses a Store.
 	parts any
 
-	cached   cachedState
+	// Only the goroutine that calls Apply modifies these fields. Other goroutines may read them.
+	alarms  atomic.Pointer[[]*pb.AlarmMember] // sorted by kind and member; a published list is never modified
+	leases  leases
+	written atomic.Int64 // see Store.Written
+
 	preview  preview
 	counters opCounters
 
@@ -78,14 +84,11 @@ func New(opt Options) *Store {
 	e.Separate.Store(opt.BlobFiles)
 	s.parts = &storeParts{engine: e, hub: watch.NewHub(e)}
 	a := applierOf(s)
-	a.cached, a.hub, a.counters = &s.cached, hubOf(s), &s.counters
-	a.limits, a.onCommit = defaultBatchLimits(), opt.OnCommit
+	a.store, a.limits = s, defaultBatchLimits()
 	a.limits.responseBytes = cmp.Or(max(opt.MaxResponseBytes, 0), math.MaxInt64)
-	a.onExecute, a.onGrant = opt.OnExecute, opt.OnGrant
 	if opt.CacheBytes >= 16*recentBytes { // a smaller cache means that memory is scarce
 		a.recentBytes = recentBytes
 	}
-	s.cached.tokens = s.opt.Tokens
 	return s
 }
 
@@ -197,7 +200,7 @@ func (s *Store) Close() error {
 		return nil
 	}
 	err := engineOf(s).Close()
-	*applierOf(s) = applier{cached: &s.cached, hub: hubOf(s), counters: &s.counters}
-	s.cached.alarms.Store(nil)
+	*applierOf(s) = applier{store: s}
+	s.alarms.Store(nil)
 	return err
 }

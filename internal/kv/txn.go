@@ -160,7 +160,7 @@ func (a *applier) runTxn(t *pb.TxnRequest) (*pb.TxnResponse, error) {
 	if err := a.checkTxnQuotas(ops); err != nil {
 		return nil, err
 	}
-	a.counters.addTxn(b)
+	a.store.counters.addTxn(b)
 	if !a.wanted {
 		var ignored pb.ResponseOp
 		for _, op := range ops {
@@ -281,7 +281,7 @@ func (a *applier) checkPreviousSize(ops []*pb.RequestOp) error {
 func (a *applier) runOperation(op *pb.RequestOp, resp *pb.ResponseOp) (err error) {
 	switch o := op.GetRequest().(type) {
 	case *pb.RequestOp_RequestRange:
-		a.counters.ranges.Add(1)
+		a.store.counters.ranges.Add(1)
 		if a.wanted && !a.Memory.Exceeded() {
 			err = runRange(context.Background(), &a.View, o.RequestRange, resp)
 		}

@@ -5,14 +5,11 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/kv/engine"
 	"github.com/musterhq/muster/internal/kv/keyrange"
-	"github.com/musterhq/muster/internal/kv/migrationstate"
 )
 
 // unversioned holds changes of records that have no revisions: alarms, leases, the
@@ -24,19 +21,6 @@ type unversioned struct {
 	deletedRanges keyrange.Spans    // ranges of records deleted from the database; values are newer, or deleted too
 	undo          []func()          // undo functions of the current command, oldest first
 	stored        *pebble.Iterator  // see scanStored; may be nil
-}
-
-// cachedState holds the store's in-memory state besides the keys, such as alarms, leases,
-// users and roles. Only the goroutine that calls Apply modifies it. Other goroutines may
-// read cachedState.alarms, cachedState.leases and cachedState.written.
-type cachedState struct {
-	alarms    atomic.Pointer[[]*pb.AlarmMember] // sorted by kind and member; a published list is never modified
-	leases    leases
-	written   atomic.Int64           // see Store.Written
-	auth      *Auth                  // as the current command sees it; readers use the published state
-	migration *migrationstate.Record // likewise
-	founding  engine.Founding        // likewise
-	tokens    Tokens
 }
 
 // setUnversioned writes a record that has no revisions, such as a lease or an alarm.
