@@ -178,7 +178,7 @@ func (s *Store) checkCachedState(t testing.TB, newest map[string]mvcc.Meta) {
 	fresh := applier{store: &Store{opt: Options{Tokens: noTokens{}}}}
 	must(t, fresh.attach(d))
 	is, want := s, fresh.store
-	if !maps.Equal(is.leases.byID, want.leases.byID) || is.leases.term != want.leases.term || is.leases.seq != want.leases.seq {
+	if !maps.Equal(is.leases.byID, want.leases.byID) || is.leases.order != want.leases.order {
 		t.Fatalf("leases in memory %v, on disk %v", is.leases.byID, want.leases.byID)
 	}
 	alarms := func(k *Store) *pb.AlarmResponse { return &pb.AlarmResponse{Alarms: k.Alarms()} }

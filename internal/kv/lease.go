@@ -42,11 +42,11 @@ type LeaseFollower interface {
 type leases struct {
 	mu        sync.RWMutex
 	byID      map[int64]Lease
-	published leaseOrder    // term and seq, as of byID
+	published leaseOrder    // order, as of byID
 	follower  LeaseFollower // may be nil
 
 	// Only the applier uses these fields.
-	term, seq   uint64             // see leaseTermKey
+	order       leaseOrder         // of the last checkpoint; see leaseTermKey
 	changes     []leaseChange      // of the current Apply call
 	changedKeys map[int64][]string // by lease: attachment records that the current Apply call has written, possibly with duplicates
 }
@@ -186,37 +186,32 @@ func (a *applier) loadLeases(d *engine.Database) error {
 	if err != nil {
 		return err
 	}
-	l := &a.store.leases
-	l.term, l.seq = 0, 0
+	var order leaseOrder
 	if ok {
 		if len(stored) != 16 {
 			return fmt.Errorf("damaged store: the record of the lease term has %d bytes, want 16", len(stored))
 		}
-		l.term, l.seq = binary.BigEndian.Uint64(stored), binary.BigEndian.Uint64(stored[8:])
+		order = leaseOrder{binary.BigEndian.Uint64(stored), binary.BigEndian.Uint64(stored[8:])}
 	}
-	l.replace(byID)
-	return nil
-}
-
-func (l *leases) replace(byID map[int64]Lease) {
+	l := &a.store.leases
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.byID, l.changes, l.published = byID, nil, leaseOrder{l.term, l.seq}
+	l.byID, l.changes, l.order, l.published = byID, nil, order, order
 	if l.follower != nil {
 		l.follower.LeasesReplaced(l.list())
 	}
+	return nil
 }
 
 // publish makes the lease changes of the current Apply call visible to readers, and
 // reports them to the registered [LeaseFollower], if any.
 func (l *leases) publish() {
-	order := leaseOrder{l.term, l.seq}
-	if len(l.changes) == 0 && l.published == order {
+	if len(l.changes) == 0 && l.published == l.order {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.published = order
+	l.published = l.order
 	for _, c := range l.changes {
 		if c.notify == nil {
 			delete(l.byID, c.ID)

@@ -144,8 +144,8 @@ func TestRefusedLeaseCommandIsRolledBack(t *testing.T) {
 	}
 	a.unversioned.rollback()
 	d.put("a", "1")
-	if _, ok := d.Lease(7); ok || len(f.log) > 0 || d.leases.term != 3 || d.leases.seq != 5 {
-		t.Errorf("refused commands had effects: lease %v, notifications %v, term %d", ok, f.log, d.leases.term)
+	if _, ok := d.Lease(7); ok || len(f.log) > 0 || d.leases.order.term != 3 || d.leases.order.seq != 5 {
+		t.Errorf("refused commands had effects: lease %v, notifications %v, term %d", ok, f.log, d.leases.order.term)
 	}
 }
 

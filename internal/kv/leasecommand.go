@@ -37,7 +37,7 @@ func (a *applier) grant(r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error)
 // is the proposing leader's Raft term if the lease has expired, or 0 if a client revokes
 // it.
 func (a *applier) revoke(term uint64, id int64) (*pb.LeaseRevokeResponse, error) {
-	if term != 0 && term != a.store.leases.term {
+	if term != 0 && term != a.store.leases.order.term {
 		return nil, ErrLeaseTerm
 	}
 	if id == 0 {
@@ -91,12 +91,12 @@ func (a *applier) attached(id int64, visit func(key []byte) error) error {
 // [EncodeLeaseCheckpoint].
 func (a *applier) checkpoint(term, seq uint64, r *pb.LeaseCheckpointRequest) (*pb.LeaseCheckpointResponse, error) {
 	leases := &a.store.leases
-	oldTerm, oldSeq := leases.term, leases.seq
-	if !(leaseOrder{term, seq}).follows(leaseOrder{oldTerm, oldSeq}) {
+	old, next := leases.order, leaseOrder{term, seq}
+	if !next.follows(old) {
 		return nil, ErrLeaseTerm
 	}
-	a.unversioned.onRollback(func() { leases.term, leases.seq = oldTerm, oldSeq })
-	leases.term, leases.seq = term, seq
+	a.unversioned.onRollback(func() { leases.order = old })
+	leases.order = next
 	a.setUnversioned(leaseTermKey(), binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, term), seq))
 	for _, c := range r.GetCheckpoints() {
 		l, exists, err := a.lease(c.GetID())
