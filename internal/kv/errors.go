@@ -25,7 +25,7 @@ var (
 	ErrCompacted         = rpctypes.ErrGRPCCompacted         // the revision asked for is compacted
 	ErrLeaseNotFound     = rpctypes.ErrGRPCLeaseNotFound     // the lease to revoke, or to attach a key to, does not exist
 	ErrLeaseExists       = rpctypes.ErrGRPCLeaseExist        // a lease with this ID exists
-	ErrLeaseTTLTooLarge  = rpctypes.ErrGRPCLeaseTTLTooLarge  // the TTL is greater than MaxLeaseTTL
+	ErrLeaseTTLTooLarge  = rpctypes.ErrGRPCLeaseTTLTooLarge  // the TTL is greater than etcdsnap.MaxLeaseTTL
 	ErrNoSpace           = rpctypes.ErrGRPCNoSpace           // the alarm NOSPACE is raised, and the request needs space
 	ErrCorrupt           = rpctypes.ErrGRPCCorrupt           // the alarm CORRUPT is raised
 )

@@ -151,7 +151,7 @@ func exportState(r pebble.Reader, st *engine.State) (etcdsnap.State, error) {
 	alarms, alarmErr := readAlarms(r)
 	users, authErr := readAuth(r)
 	quotas, quotaErr := readQuotas(r)
-	leaseErr := eachLease(r, func(l Lease) { out.Leases = append(out.Leases, etcdsnap.Lease(l)) })
+	leaseErr := eachLease(r, func(l Lease) { out.Leases = append(out.Leases, l) })
 	if err := cmp.Or(alarmErr, authErr, quotaErr, leaseErr); err != nil {
 		return out, fmt.Errorf("read revision %d: %w", st.Current, err)
 	}

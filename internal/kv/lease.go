@@ -13,20 +13,12 @@ import (
 
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/kv/engine"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
 	"github.com/musterhq/muster/internal/kv/mvcc"
 )
 
-// MaxLeaseTTL is the maximum time to live of a lease in seconds, as in etcd.
-const MaxLeaseTTL = 9_000_000_000
-
-// Lease is the replicated state of a lease. It does not include the time of expiry,
-// because clocks differ between members: the leader measures the time and expires a
-// lease with a command.
-type Lease struct {
-	ID        int64
-	TTL       int64 // time to live in seconds, as granted
-	Remaining int64 // remaining seconds when the leader last recorded them; 0: not recorded since the last renewal
-}
+// Lease is the replicated state of a lease.
+type Lease = etcdsnap.Lease
 
 // LeaseFollower is notified of lease changes in log order. LeasesReplaced is called just before its change becomes
 // visible to readers, and the other methods afterward. Calls are serialized, and come from Apply's goroutine or from
@@ -154,23 +146,11 @@ func (s *Store) CountLeaseKeys(id int64, limit int) (n int, err error) {
 // in 8 bytes each. Lease commands from leaders of earlier terms, and earlier checkpoints, are refused.
 func leaseTermKey() []byte { return mvcc.MetaKey("lease-term") }
 
-func encodeLease(l Lease) []byte { return mvcc.EncodeLease(l.TTL, l.Remaining) }
-
-func decodeLease(key, stored []byte) (Lease, error) {
-	id, ok := mvcc.LeaseOf(key)
-	ttl, n := binary.Uvarint(stored)
-	remaining, m := binary.Uvarint(stored[max(n, 0):])
-	if !ok || n <= 0 || m <= 0 || n+m != len(stored) {
-		return Lease{}, fmt.Errorf("damaged store: invalid lease %x under key %x", stored, key)
-	}
-	return Lease{ID: id, TTL: int64(ttl), Remaining: int64(remaining)}, nil
-}
-
 // eachLease visits the stored leases.
 func eachLease(r pebble.Reader, visit func(Lease)) error {
 	lower, upper := mvcc.LeaseBounds()
 	return engine.Scan(r, lower, upper, func(key, stored []byte) error {
-		l, err := decodeLease(key, stored)
+		l, err := mvcc.DecodeLease(key, stored)
 		visit(l)
 		return err
 	})

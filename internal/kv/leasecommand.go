@@ -17,15 +17,15 @@ func (a *applier) grant(r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error)
 	if l.ID == 0 {
 		return nil, ErrLeaseNotFound
 	}
-	if l.TTL > MaxLeaseTTL {
+	if l.TTL > etcdsnap.MaxLeaseTTL {
 		return nil, ErrLeaseTTLTooLarge
 	}
 	if _, exists, err := a.lease(l.ID); err != nil || exists {
 		return nil, cmp.Or(err, ErrLeaseExists)
 	}
-	a.setUnversioned(mvcc.LeaseKey(l.ID), encodeLease(l))
+	a.setUnversioned(mvcc.LeaseKey(l.ID), mvcc.EncodeLease(l))
 	a.leaseChanged(l, LeaseFollower.LeaseGranted)
-	a.entry.Leases = append(a.entry.Leases, etcdsnap.Lease(l))
+	a.entry.Leases = append(a.entry.Leases, l)
 	a.store.counters.grants.Add(1)
 	if a.store.opt.OnGrant != nil {
 		a.store.opt.OnGrant(l)
@@ -108,9 +108,9 @@ func (a *applier) checkpoint(term, seq uint64, r *pb.LeaseCheckpointRequest) (*p
 		}
 		if remaining := max(c.GetRemaining_TTL(), 0); remaining != l.Remaining {
 			l.Remaining = remaining
-			a.entry.Leases = append(a.entry.Leases, etcdsnap.Lease(l))
+			a.entry.Leases = append(a.entry.Leases, l)
 		}
-		a.setUnversioned(mvcc.LeaseKey(l.ID), encodeLease(l))
+		a.setUnversioned(mvcc.LeaseKey(l.ID), mvcc.EncodeLease(l))
 		a.leaseChanged(l, LeaseFollower.LeaseNoted)
 	}
 	return &pb.LeaseCheckpointResponse{Header: a.header()}, nil
@@ -137,7 +137,7 @@ func (a *applier) lease(id int64) (Lease, bool, error) {
 	if stored == nil {
 		return Lease{}, false, nil
 	}
-	l, err := decodeLease(key, stored)
+	l, err := mvcc.DecodeLease(key, stored)
 	return l, err == nil, err
 }
 

@@ -9,6 +9,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
 )
 
 // lease executes a lease request on the model. The keys attached to a lease are not
@@ -20,7 +22,7 @@ func (t *modelTxn) lease(req proto.Message) (proto.Message, error) {
 		if r.ID == 0 {
 			return nil, ErrLeaseNotFound
 		}
-		if r.TTL > MaxLeaseTTL {
+		if r.TTL > etcdsnap.MaxLeaseTTL {
 			return nil, ErrLeaseTTLTooLarge
 		}
 		if _, exists := t.m.leases[r.ID]; exists {
@@ -69,7 +71,7 @@ func (r requests) lease() proto.Message {
 	switch r.IntN(8) {
 	case 0, 1, 2, 3:
 		return &pb.LeaseGrantRequest{
-			ID: pick(r.Rand, id(), id(), id(), 0), TTL: pick(r.Rand, 5, 1000, 0, int64(MaxLeaseTTL), MaxLeaseTTL+1),
+			ID: pick(r.Rand, id(), id(), id(), 0), TTL: pick(r.Rand, 5, 1000, 0, int64(etcdsnap.MaxLeaseTTL), etcdsnap.MaxLeaseTTL+1),
 		}
 	case 4, 5:
 		return &pb.LeaseRevokeRequest{ID: id()}

@@ -201,8 +201,8 @@ func (a *applier) importChanges(changes []etcdsnap.Change) error {
 // importLeases adds or replaces leases.
 func (a *applier) importLeases(leases []etcdsnap.Lease) {
 	for _, imported := range leases {
-		l := Lease(bulk.LimitLease(imported))
-		a.setUnversioned(mvcc.LeaseKey(l.ID), encodeLease(l))
+		l := bulk.LimitLease(imported)
+		a.setUnversioned(mvcc.LeaseKey(l.ID), mvcc.EncodeLease(l))
 		a.leaseChanged(l, nil)
 		a.leaseChanged(l, LeaseFollower.LeaseGranted)
 	}

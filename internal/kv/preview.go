@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/kv/auth"
 	"github.com/musterhq/muster/internal/kv/engine"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
 	"github.com/musterhq/muster/internal/kv/migrationstate"
 	"github.com/musterhq/muster/internal/storehooks"
 	"github.com/musterhq/muster/statemachine"
@@ -217,7 +218,7 @@ func (s *Store) LeaseOutlook(id int64, committed uint64) LeaseOutlook {
 		case *pb.LeaseGrantRequest:
 			if changes = r.GetID() == id && !exists; changes {
 				lease, exists = Lease{ID: id, TTL: max(r.GetTTL(), 1)}, true
-				certain = certain && len(alarms) == 0 && id != 0 && lease.TTL <= MaxLeaseTTL
+				certain = certain && len(alarms) == 0 && id != 0 && lease.TTL <= etcdsnap.MaxLeaseTTL
 			}
 		case *pb.LeaseRevokeRequest:
 			if changes = r.GetID() == id; changes {

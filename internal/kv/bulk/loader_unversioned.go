@@ -16,12 +16,10 @@ import (
 	"github.com/musterhq/muster/internal/kv/mvcc"
 )
 
-// maxLeaseTTL is kv.MaxLeaseTTL.
-const maxLeaseTTL = 9_000_000_000
-
 // LimitLease returns l with its TTL and remaining time limited to the range that the store accepts.
 func LimitLease(l etcdsnap.Lease) etcdsnap.Lease {
-	return etcdsnap.Lease{ID: l.ID, TTL: min(max(l.TTL, 1), maxLeaseTTL), Remaining: min(max(l.Remaining, 0), maxLeaseTTL)}
+	l.TTL, l.Remaining = min(max(l.TTL, 1), etcdsnap.MaxLeaseTTL), min(max(l.Remaining, 0), etcdsnap.MaxLeaseTTL)
+	return l
 }
 
 // unversioned holds the leases, users, roles and quotas in memory, as a running store does.
@@ -51,7 +49,7 @@ func newUnversioned() unversioned {
 // apply applies the changes of leases, users, roles and quotas in e.
 func (u *unversioned) apply(e *journal.Entry) error {
 	for _, l := range e.Leases {
-		if l.ID == 0 || l.TTL < 1 || l.TTL > maxLeaseTTL || l.Remaining < 0 {
+		if l.ID == 0 || l.TTL < 1 || l.TTL > etcdsnap.MaxLeaseTTL || l.Remaining < 0 {
 			return etcdsnap.Damaged("lease %x has a TTL of %d seconds, of which %d remain", l.ID, l.TTL, l.Remaining)
 		}
 		u.leases[l.ID] = l
@@ -99,7 +97,7 @@ func update[M userOrRole](all map[string]M, changed []M, deleted []string) error
 // revision is the store's current revision.
 func (u *unversioned) write(revision int64, set func(key, value []byte) error) error {
 	for _, id := range slices.SortedFunc(maps.Keys(u.leases), func(a, b int64) int { return cmp.Compare(uint64(a), uint64(b)) }) {
-		if err := set(mvcc.LeaseKey(id), mvcc.EncodeLease(u.leases[id].TTL, u.leases[id].Remaining)); err != nil {
+		if err := set(mvcc.LeaseKey(id), mvcc.EncodeLease(u.leases[id])); err != nil {
 			return err
 		}
 	}

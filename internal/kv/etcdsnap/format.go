@@ -48,11 +48,18 @@ type State struct {
 // real corruption, so it is skipped when snapshots are read or written.
 const MigrationAlarm = 0x6d7573746572
 
-// Lease is an etcd lease as stored in a snapshot. Its times are in seconds.
+// MaxLeaseTTL is the maximum time to live of a lease in seconds, as in etcd.
+const MaxLeaseTTL = 9_000_000_000
+
+// Lease is a lease as a store or a snapshot holds it. It does not include the time of expiry, because clocks differ
+// between members: the leader measures the time and expires a lease with a command.
 type Lease struct {
-	ID        int64 `json:"id"`
-	TTL       int64 `json:"ttl"`
-	Remaining int64 `json:"remaining,omitempty"` // 0: the whole TTL
+	ID  int64 `json:"id"`
+	TTL int64 `json:"ttl"` // time to live in seconds, as granted
+
+	// Remaining is the number of seconds that were left when the leader last recorded them. It is 0 if they were not
+	// recorded since the last renewal, and the lease then has its whole TTL.
+	Remaining int64 `json:"remaining,omitempty"`
 }
 
 // Auth holds all users and roles.

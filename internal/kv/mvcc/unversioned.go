@@ -3,6 +3,8 @@ package mvcc
 import (
 	"encoding/binary"
 	"fmt"
+
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
 )
 
 // MetaKey returns the key of a record about the store itself.
@@ -17,19 +19,21 @@ func LeaseKey(id int64) []byte {
 }
 
 // EncodeLease returns the stored value of a lease: its TTL and its remaining time, as uvarints.
-func EncodeLease(ttl, remaining int64) []byte {
-	return binary.AppendUvarint(binary.AppendUvarint(nil, uint64(ttl)), uint64(remaining))
+func EncodeLease(l etcdsnap.Lease) []byte {
+	return binary.AppendUvarint(binary.AppendUvarint(nil, uint64(l.TTL)), uint64(l.Remaining))
 }
 
 // LeaseBounds returns the bounds of the keys of all leases.
 func LeaseBounds() (lower, upper []byte) { return []byte{leaseSpace}, []byte{leaseSpace + 1} }
 
-// LeaseOf extracts the lease ID from the database key of a lease record.
-func LeaseOf(key []byte) (id int64, ok bool) {
-	if len(key) != 1+8 || key[0] != leaseSpace {
-		return 0, false
+// DecodeLease reverses [LeaseKey] and [EncodeLease].
+func DecodeLease(key, stored []byte) (etcdsnap.Lease, error) {
+	ttl, n := binary.Uvarint(stored)
+	remaining, m := binary.Uvarint(stored[max(n, 0):])
+	if len(key) != 1+8 || key[0] != leaseSpace || n <= 0 || m <= 0 || n+m != len(stored) {
+		return etcdsnap.Lease{}, fmt.Errorf("damaged store: invalid lease %x under key %x", stored, key)
 	}
-	return int64(binary.BigEndian.Uint64(key[1:])), true
+	return etcdsnap.Lease{ID: int64(binary.BigEndian.Uint64(key[1:])), TTL: int64(ttl), Remaining: int64(remaining)}, nil
 }
 
 // AppendAttachment appends the key of the record that attaches a user key to a

@@ -19,6 +19,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 )
 
@@ -120,7 +121,7 @@ func TestLease(t *testing.T) {
 		want error
 	}{
 		{&pb.LeaseGrantRequest{ID: 7, TTL: 60}, rpctypes.ErrGRPCLeaseExist},
-		{&pb.LeaseGrantRequest{ID: 7, TTL: kv.MaxLeaseTTL + 1}, rpctypes.ErrGRPCLeaseTTLTooLarge},
+		{&pb.LeaseGrantRequest{ID: 7, TTL: etcdsnap.MaxLeaseTTL + 1}, rpctypes.ErrGRPCLeaseTTLTooLarge},
 	} {
 		if _, err := lease.LeaseGrant(ctx, bad.req); !errors.Is(err, bad.want) {
 			t.Errorf("grant %v: %v, want %v", bad.req, err, bad.want)
