@@ -117,20 +117,14 @@ func (a *applier) detachRanges(d detachedLeases) {
 		return
 	}
 	var ranges []keyrange.Span
+	var changed []string
 	for lease := range d.leases {
 		_, end := mvcc.AttachmentBounds(lease)
 		if d.span.To != nil {
 			end = mvcc.AppendAttachment(nil, lease, d.span.To)
 		}
 		ranges = append(ranges, keyrange.Span{From: mvcc.AppendAttachment(nil, lease, d.span.From), To: end})
+		changed = append(changed, a.store.leases.changedKeysOf(lease)...)
 	}
-	a.deleteUnversionedRanges(ranges, func(yield func(string) bool) {
-		for lease := range d.leases {
-			for _, k := range a.store.leases.changedKeysOf(lease) {
-				if !yield(k) {
-					return
-				}
-			}
-		}
-	})
+	a.deleteUnversionedRanges(ranges, changed)
 }

@@ -2,7 +2,6 @@ package kv
 
 import (
 	"fmt"
-	"iter"
 	"maps"
 	"slices"
 
@@ -168,15 +167,15 @@ func (u *unversioned) encode(b *pebble.Batch) error {
 }
 
 // deleteUnversionedRanges deletes ranges of unversioned records, using memory proportional to the number of ranges. It
-// also drops pending writes, so the iterator must yield every key in those ranges that the current Apply call may have
+// also drops pending writes, so changed must list every key in those ranges that the current Apply call may have
 // written.
-func (a *applier) deleteUnversionedRanges(ranges []keyrange.Span, changed iter.Seq[string]) {
+func (a *applier) deleteUnversionedRanges(ranges []keyrange.Span, changed []string) {
 	u := &a.unversioned
 	old := u.deletedRanges
 	u.onRollback(func() { u.deletedRanges = old })
 	u.deletedRanges = old.With(ranges...)
 	deleted := keyrange.Spans{}.With(ranges...)
-	for k := range changed {
+	for _, k := range changed {
 		if u.values[k] != nil && deleted.Contains(keyrange.Of([]byte(k), nil)) {
 			u.set(k, nil)
 		}

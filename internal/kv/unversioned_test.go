@@ -124,7 +124,7 @@ func TestDeletedRanges(t *testing.T) {
 				for range rnd.IntN(4) {
 					ranges = append(ranges, keyrange.Span{From: []byte(key()), To: []byte(key())})
 				}
-				a.deleteUnversionedRanges(ranges, maps.Keys(own))
+				a.deleteUnversionedRanges(ranges, slices.Collect(maps.Keys(own)))
 				maps.DeleteFunc(is, func(k, _ string) bool {
 					return slices.ContainsFunc(ranges, func(r keyrange.Span) bool { return r.Contains([]byte(k)) })
 				})
