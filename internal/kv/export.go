@@ -63,12 +63,10 @@ func (s *Store) MkdirTemp() (string, error) {
 // The copy contains the note, for the restore. Export adds to it whether the store has backups, and whether they are
 // encrypted.
 func (s *Store) Export(ctx context.Context, note etcdsnap.Note, progress func(percent int)) (*Export, error) {
-	select {
-	case s.exporting <- struct{}{}:
-		defer func() { <-s.exporting }()
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	if err := s.exporting.Acquire(ctx, 1); err != nil {
+		return nil, err
 	}
+	defer s.exporting.Release(1)
 	versions := &bulk.Versions{Scratch: bulk.Scratch{FileBytes: 32 << 20}, MemoryBytes: 64 << 20, Progress: progress}
 	versions.Scratch.FS, _ = storefs.Files(s.opt.FS)
 	if dir, err := s.MkdirTemp(); err == nil {

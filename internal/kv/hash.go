@@ -111,12 +111,10 @@ func readToHash(ctx context.Context, s *Store, f func(*engine.Database, pebble.R
 	if wait.PausesAllowed(ctx) > 0 {
 		running = s.hashingSlowly
 	}
-	select {
-	case running <- struct{}{}:
-		defer func() { <-running }()
-	case <-ctx.Done():
-		return ctx.Err()
+	if err := running.Acquire(ctx, 1); err != nil {
+		return err
 	}
+	defer running.Release(1)
 	// Hold a database handle, which postpones the deletion of compacted key versions until f returns. If they were
 	// deleted earlier, f's Pebble snapshot would still keep them on disk, and Reclaim would fail to free their space.
 	h, err := engineOf(s).Acquire()

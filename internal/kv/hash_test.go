@@ -65,11 +65,11 @@ func TestHashKV(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	d.hashing <- struct{}{} // another hash is being computed
+	must(t, d.hashing.Acquire(t.Context(), 1)) // another hash is being computed
 	if _, err := d.HashKV(ctx, 0); !errors.Is(err, context.Canceled) {
 		t.Errorf("canceled while another hash was computed: %v", err)
 	}
-	<-d.hashing
+	d.hashing.Release(1)
 }
 
 // TestHashCoversUnversionedRecords checks that alarms and other unversioned records

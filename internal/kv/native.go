@@ -25,12 +25,10 @@ type NativeOptions struct {
 // their size in free space; otherwise the error wraps ENOSPC. The disk space of the exported tables is not freed until
 // the result is closed.
 func (s *Store) ExportNative(ctx context.Context, opt NativeOptions) (*Export, error) {
-	select {
-	case s.exporting <- struct{}{}:
-		defer func() { <-s.exporting }()
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	if err := s.exporting.Acquire(ctx, 1); err != nil {
+		return nil, err
 	}
+	defer s.exporting.Release(1)
 	if opt.Progress == nil {
 		opt.Progress = func(int) {}
 	}

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/musterhq/muster/internal/kv/engine"
 	"github.com/musterhq/muster/internal/kv/mvcc"
@@ -40,11 +41,11 @@ type Store struct {
 	preview  preview
 	counters opCounters
 
-	tempDirs      atomic.Int64  // number of temporary directories so far
-	hashing       chan struct{} // has a value while a hash is computed without pauses
-	hashingSlowly chan struct{} // has a value while a hash is computed with pauses
-	exporting     chan struct{} // has a value while Export runs
-	measuring     chan struct{} // has a value while Usage runs
+	tempDirs      atomic.Int64        // number of temporary directories so far
+	hashing       *semaphore.Weighted // held while a hash is computed without pauses
+	hashingSlowly *semaphore.Weighted // held while a hash is computed with pauses
+	exporting     *semaphore.Weighted // held while Export runs
+	measuring     *semaphore.Weighted // held while Usage runs
 }
 
 // storeParts are the parts of a Store whose types refer to Pebble.
@@ -73,10 +74,10 @@ func New(opt Options) *Store {
 	opt = opt.withDefaults()
 	s := &Store{
 		opt:           opt,
-		hashing:       make(chan struct{}, 1),
-		hashingSlowly: make(chan struct{}, 1),
-		exporting:     make(chan struct{}, 1),
-		measuring:     make(chan struct{}, 1),
+		hashing:       semaphore.NewWeighted(1),
+		hashingSlowly: semaphore.NewWeighted(1),
+		exporting:     semaphore.NewWeighted(1),
+		measuring:     semaphore.NewWeighted(1),
 	}
 	e := engine.New(engine.Options{
 		FS: opt.FS, CacheBytes: opt.CacheBytes, MemTableBytes: opt.MemTableBytes, Logger: opt.Logger, Fatal: opt.Fatal,

@@ -57,12 +57,10 @@ const (
 // reads all versions of these keys, and pauses now and then while keys are being written. Concurrent calls run one
 // after the other. The errors are [ErrClosed], and those of ctx and of the disk.
 func (s *Store) Usage(ctx context.Context, prefix []byte, limit int) (PrefixUsage, error) {
-	select {
-	case s.measuring <- struct{}{}:
-		defer func() { <-s.measuring }()
-	case <-ctx.Done():
-		return PrefixUsage{}, ctx.Err()
+	if err := s.measuring.Acquire(ctx, 1); err != nil {
+		return PrefixUsage{}, err
 	}
+	defer s.measuring.Release(1)
 	h, err := engineOf(s).Acquire()
 	if err != nil {
 		return PrefixUsage{}, err

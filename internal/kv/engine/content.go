@@ -56,12 +56,10 @@ func (d *Database) MinContent(m *pebble.Metrics) (n int64) {
 // Subtracting the size of the history would not be enough: history may compress better or worse than the other data, and
 // it stays in the tables for an unknown time after its purge.
 func (e *Engine) MeasureContent(ctx context.Context, d *Database) (int64, error) {
-	select {
-	case d.measuring <- struct{}{}:
-		defer func() { <-d.measuring }()
-	case <-ctx.Done():
-		return 0, ctx.Err()
+	if err := d.measuring.Acquire(ctx, 1); err != nil {
+		return 0, err
 	}
+	defer d.measuring.Release(1)
 	if last := d.content.Load(); last != nil && last.compacted == d.State.Load().Compacted &&
 		d.ContentBound(d.DB.Metrics())-last.bytes <= last.bytes/1000 {
 		return last.bytes, nil

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/musterhq/muster/internal/kv/mvcc"
 )
@@ -31,7 +32,7 @@ type Database struct {
 	Unshipped mvcc.ChangeCache
 	writing   chan struct{}               // see LockWrites
 	content   atomic.Pointer[contentSize] // nil before the first call of Engine.MeasureContent
-	measuring chan struct{}               // has a value during such a call
+	measuring *semaphore.Weighted         // held during such a call
 	readers   sync.WaitGroup
 	epoch     *sync.WaitGroup // contains new readers; see Engine.nextEpoch
 	purger    *purger         // set before the database becomes the current one; nil if it never does
@@ -80,7 +81,7 @@ func (d *Database) apply(b *pebble.Batch) error {
 // openDatabase opens the database in the subdirectory name.
 func (e *Engine) openDatabase(name string) (*Database, error) {
 	d := &Database{name: name, writing: make(chan struct{}, 1), epoch: &sync.WaitGroup{}}
-	d.measuring = make(chan struct{}, 1)
+	d.measuring = semaphore.NewWeighted(1)
 	d.load.opened, d.load.memTableBytes, d.scheduler = time.Now(), e.MemTableBytes, newScheduler(d)
 	d.current, d.retire = context.WithCancel(context.Background())
 	manifest, err := e.verifyBeforeOpen(e.Path(name))
