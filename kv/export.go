@@ -44,7 +44,7 @@ func (s *Store) Export(ctx context.Context, progress func(percent int)) (*Export
 //
 // If dir has less free space than the size of the file, Import writes nothing and returns an error that wraps ENOSPC.
 func Import(ctx context.Context, file, dir string, progress func(percent int)) error {
-	return kv.Import(ctx, file, dir, progress)
+	return kv.Import(ctx, file, dir, false, progress)
 }
 
 // FoundingOptions say how [PrepareFounding] changes the revisions. With the zero value, they stay the same.

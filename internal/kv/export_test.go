@@ -38,7 +38,7 @@ func exportFile(t *testing.T, s *Store) string {
 func importFile(t *testing.T, path string, opt FoundingOptions) *driver {
 	t.Helper()
 	dir := t.TempDir()
-	must(t, Import(t.Context(), path, dir, func(int) {}))
+	must(t, Import(t.Context(), path, dir, false, func(int) {}))
 	index, err := PrepareFounding(vfs.Default, dir, opt)
 	must(t, err)
 	d := &driver{TB: t, Store: New(smallOptions(vfs.Default)), index: index}

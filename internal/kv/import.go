@@ -17,17 +17,10 @@ import (
 //
 // If dir has less free space than the size of the file, Import writes nothing and returns
 // an error that wraps ENOSPC.
-func Import(ctx context.Context, file, dir string, progress func(percent int)) error {
-	return importWith(ctx, file, dir, false, progress)
-}
-
-// ImportCompacted is like [Import], but compacts the store at its last revision. The result may be much smaller than
-// the file, so the free disk space is not checked in advance.
-func ImportCompacted(ctx context.Context, file, dir string, progress func(percent int)) error {
-	return importWith(ctx, file, dir, true, progress)
-}
-
-func importWith(ctx context.Context, file, dir string, noHistory bool, progress func(percent int)) error {
+//
+// With noHistory, Import compacts the store at its last revision. The result may be much smaller than the file, so the
+// free disk space is not checked in advance.
+func Import(ctx context.Context, file, dir string, noHistory bool, progress func(percent int)) error {
 	f, err := etcdsnap.Open(ctx, file)
 	if err != nil {
 		return err
@@ -40,9 +33,7 @@ func importWith(ctx context.Context, file, dir string, noHistory bool, progress 
 	}
 	slices.SortFunc(f.Alarms, byKindAndMember)
 	scratch := bulk.Scratch{FileBytes: engine.TableBytes, MinFree: min(f.Size/8, minFree)}
-	return loadWith(ctx, dir, scratch, func(l journal.Loader) error {
-		loader := l.(*bulk.Loader)
-		loader.NoHistory = noHistory
-		return loader.File(f, progress)
+	return loadWith(ctx, dir, noHistory, scratch, func(l journal.Loader) error {
+		return l.(*bulk.Loader).File(f, progress)
 	})
 }

@@ -3,7 +3,6 @@ package kv
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -52,9 +51,9 @@ func etcdFile(t *testing.T, changes int) string {
 }
 
 // describeImport returns the log index, and the hash of all replicated state.
-func describeImport(t *testing.T, file string, convert func(context.Context, string, string, func(int)) error) (out string) {
+func describeImport(t *testing.T, file string, noHistory bool) (out string) {
 	dir := t.TempDir()
-	must(t, convert(t.Context(), file, dir, nil))
+	must(t, Import(t.Context(), file, dir, noHistory, nil))
 	index, err := PrepareFounding(vfs.Default, dir, FoundingOptions{KeepAlarms: true})
 	must(t, err)
 	must(t, ReadSnapshot(vfs.Default, dir, func(s *Store) error {
@@ -70,7 +69,7 @@ func describeImport(t *testing.T, file string, convert func(context.Context, str
 func TestImportGivesTheIndexAndHashOfEarlierReleases(t *testing.T) {
 	for changes, want := range map[int]string{0: "2:6316e862 2:0e023275", 1: "2:26690b67 2:a23bc244", 3000: "4:1302f031 4:c20a37cf"} {
 		file := etcdFile(t, changes)
-		if got := describeImport(t, file, Import) + " " + describeImport(t, file, ImportCompacted); got != want {
+		if got := describeImport(t, file, false) + " " + describeImport(t, file, true); got != want {
 			t.Errorf("%d changes: got %s, want %s", changes, got, want)
 		}
 	}
@@ -78,7 +77,7 @@ func TestImportGivesTheIndexAndHashOfEarlierReleases(t *testing.T) {
 
 func TestImportLeavesNoWorkForTheFirstStart(t *testing.T) {
 	file, dir := etcdFile(t, 3000), t.TempDir()
-	must(t, Import(t.Context(), file, dir, nil))
+	must(t, Import(t.Context(), file, dir, false, nil))
 	started := importFile(t, file, FoundingOptions{})
 	must(t, started.Purged(t.Context()))
 	want := len(versions(t, started.Store))

@@ -61,7 +61,7 @@ func BenchmarkJournalEntries(b *testing.B) {
 func BenchmarkLoad(b *testing.B) {
 	cpu := cpuTime(b)
 	b.SetBytes(256)
-	must(b, Load(b.Context(), filepath.Join(b.TempDir(), "loaded"), func(l journal.Loader) error {
+	must(b, Load(b.Context(), filepath.Join(b.TempDir(), "loaded"), false, func(l journal.Loader) error {
 		const prime = 1_000_000_007
 		random, n := rand.NewChaCha8([32]byte{}), int64(b.N-b.N/10)
 		kv := &mvccpb.KeyValue{Value: make([]byte, 256), Version: 1}

@@ -100,7 +100,7 @@ func (b savedBackup) fill(l journal.Loader) error {
 func (b savedBackup) restore(t testing.TB, fileBytes int) *driver {
 	t.Helper()
 	dir, disk := filepath.Join(t.TempDir(), "loaded"), vfs.NewMem()
-	must(t, loadWith(t.Context(), dir, bulk.Scratch{FileBytes: fileBytes}, b.fill))
+	must(t, loadWith(t.Context(), dir, false, bulk.Scratch{FileBytes: fileBytes}, b.fill))
 	_, err := vfs.Clone(vfs.Default, disk, dir, "loaded")
 	must(t, err)
 	index, err := PrepareFounding(disk, "loaded", FoundingOptions{})

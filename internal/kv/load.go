@@ -18,28 +18,18 @@ import (
 const minFree = 32 << 20
 
 // Load builds a store snapshot in the empty directory dir, with content supplied by the fill callback. The result can
-// be passed to [PrepareFounding], [EditSnapshot] or [InspectSnapshot].
+// be passed to [PrepareFounding], [EditSnapshot] or [InspectSnapshot]. With noHistory, Load compacts the store at its
+// last revision, and needs no room for history.
 //
 // Memory use doesn't grow with the number of keys, and disk use doesn't grow with compacted history. Load fails with an
 // error wrapping ENOSPC rather than fill the disk. After an error, dir is empty again.
-func Load(ctx context.Context, dir string, fill func(journal.Loader) error) error {
-	return loadWith(ctx, dir, bulk.Scratch{FileBytes: engine.TableBytes, MinFree: minFree}, fill)
-}
-
-// LoadCompacted is like [Load], but compacts the store at its last revision. It needs no room for history.
-func LoadCompacted(ctx context.Context, dir string, fill func(journal.Loader) error) error {
-	return Load(ctx, dir, withoutHistory(fill))
-}
-
-func withoutHistory(fill func(journal.Loader) error) func(journal.Loader) error {
-	return func(l journal.Loader) error {
-		l.(*bulk.Loader).NoHistory = true
-		return fill(l)
-	}
+func Load(ctx context.Context, dir string, noHistory bool, fill func(journal.Loader) error) error {
+	scratch := bulk.Scratch{FileBytes: engine.TableBytes, MinFree: minFree}
+	return loadWith(ctx, dir, noHistory, scratch, fill)
 }
 
 // loadWith is like [Load], but takes the size of temporary files and the minimum free space from scratch's fields.
-func loadWith(ctx context.Context, dir string, scratch bulk.Scratch, fill func(journal.Loader) error) (err error) {
+func loadWith(ctx context.Context, dir string, noHistory bool, scratch bulk.Scratch, fill func(journal.Loader) error) (err error) {
 	fs := fsys.FromContext(ctx)
 	if err := fs.MkdirAll(dir, 0o755); err != nil {
 		return err
@@ -65,6 +55,7 @@ func loadWith(ctx context.Context, dir string, scratch bulk.Scratch, fill func(j
 	return e.WithSnapshot(dir, func(d *engine.Database) error {
 		l := bulk.NewLoader(ctx, e, d, scratch)
 		defer l.Close()
+		l.NoHistory = noHistory
 		if err := fill(l); err != nil {
 			return err
 		}

@@ -76,7 +76,7 @@ func TestLoadRefusesInvalidBackups(t *testing.T) {
 			_, b := smallBackup(t)
 			damage(&b)
 			dir := t.TempDir()
-			if err := Load(t.Context(), dir, b.fill); !errors.Is(err, etcdsnap.ErrDamaged) {
+			if err := Load(t.Context(), dir, false, b.fill); !errors.Is(err, etcdsnap.ErrDamaged) {
 				t.Errorf("Load: %v, want %v", err, etcdsnap.ErrDamaged)
 			}
 			expectEmptyDir(t, dir)
@@ -93,7 +93,7 @@ func TestLoadRefusesCallsOutOfOrder(t *testing.T) {
 		"change without entry":   func(l journal.Loader) error { return errors.Join(l.Begin(b.state), l.Change(b.versions[0])) },
 		"version after an entry": func(l journal.Loader) error { return errors.Join(b.fill(l), l.Version(created("z", 4, 1)[0])) },
 	} {
-		if err := Load(t.Context(), t.TempDir(), fill); !errors.Is(err, etcdsnap.ErrDamaged) {
+		if err := Load(t.Context(), t.TempDir(), false, fill); !errors.Is(err, etcdsnap.ErrDamaged) {
 			t.Errorf("%s: %v, want %v", name, err, etcdsnap.ErrDamaged)
 		}
 	}
@@ -102,11 +102,11 @@ func TestLoadRefusesCallsOutOfOrder(t *testing.T) {
 func TestLoadStopsWithoutSpaceOrWhenCanceled(t *testing.T) {
 	_, b := smallBackup(t)
 	dir := t.TempDir()
-	if err := loadWith(t.Context(), dir, bulk.Scratch{MinFree: math.MaxInt64}, b.fill); !errors.Is(err, syscall.ENOSPC) {
+	if err := loadWith(t.Context(), dir, false, bulk.Scratch{MinFree: math.MaxInt64}, b.fill); !errors.Is(err, syscall.ENOSPC) {
 		t.Errorf("on a full disk: %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	err := Load(ctx, dir, func(l journal.Loader) error {
+	err := Load(ctx, dir, false, func(l journal.Loader) error {
 		defer cancel()
 		return b.fill(l)
 	})
@@ -119,8 +119,8 @@ func TestLoadStopsWithoutSpaceOrWhenCanceled(t *testing.T) {
 func TestLoadedSnapshotCanBeInspectedAndExported(t *testing.T) {
 	d, b := smallBackup(t)
 	dir := t.TempDir()
-	must(t, Load(t.Context(), dir, b.fill))
-	if err := Load(t.Context(), dir, b.fill); !errors.Is(err, os.ErrExist) {
+	must(t, Load(t.Context(), dir, false, b.fill))
+	if err := Load(t.Context(), dir, false, b.fill); !errors.Is(err, os.ErrExist) {
 		t.Errorf("a second Load: %v, want %v", err, os.ErrExist)
 	}
 	want, err := d.HashKV(t.Context(), 0)

@@ -77,9 +77,8 @@ func TestLoadNeedsNoRoomForCompactedHistory(t *testing.T) {
 			}
 		}
 		b.entries = readEntries(t, d.Store, b.seq)
-		fill, disk := b.fill, crashfs.New()
+		disk := crashfs.New()
 		if noHistory {
-			fill = withoutHistory(fill)
 			d.compactAllBut(0)
 		}
 		// The changes are sorted in one file. The total size would depend on how soon Pebble deletes old tables.
@@ -89,7 +88,7 @@ func TestLoadNeedsNoRoomForCompactedHistory(t *testing.T) {
 			}
 			return nil
 		})
-		must(t, loadWith(fsys.NewContext(t.Context(), disk), "/loaded", bulk.Scratch{FileBytes: 64 << 10}, fill))
+		must(t, loadWith(fsys.NewContext(t.Context(), disk), "/loaded", noHistory, bulk.Scratch{FileBytes: 64 << 10}, b.fill))
 		d.expectImage(disk.Pebble(), "/loaded", FoundingOptions{}, 40_000)
 	}
 }
@@ -100,9 +99,9 @@ func TestMarkCompactedRemovesTheHistoryOfASnapshot(t *testing.T) {
 	d.churn(100, 200_000)
 	file, plain, compacted := exportFile(t, d.Store), t.TempDir(), t.TempDir()
 	d.compactAllBut(0)
-	must(t, Import(t.Context(), file, plain, nil))
+	must(t, Import(t.Context(), file, plain, false, nil))
 	d.expectImage(vfs.Default, plain, FoundingOptions{MarkCompacted: true}, 250_000)
-	must(t, ImportCompacted(t.Context(), file, compacted, nil))
+	must(t, Import(t.Context(), file, compacted, true, nil))
 	d.expectImage(vfs.Default, compacted, FoundingOptions{}, 250_000)
 }
 

@@ -258,10 +258,7 @@ func (x *extraction) run(ctx context.Context, dir string) (Extracted, error) {
 	for {
 		// Fail early if the disk is too small. The full backup's size is a lower bound, because backups compress better
 		// than the store. Incremental backups don't raise the bound, since they might just overwrite existing keys.
-		need, load := x.plan.full.Size, kv.Load
-		if x.opt.NoHistory {
-			load = kv.LoadCompacted
-		}
+		need := x.plan.full.Size
 		if len(x.opt.Prefix) > 0 || x.opt.NoHistory {
 			need = 0
 		}
@@ -269,7 +266,7 @@ func (x *extraction) run(ctx context.Context, dir string) (Extracted, error) {
 			return Extracted{}, err
 		}
 		r := &replay{extraction: x, disk: disk, dir: dir}
-		err := load(ctx, dir, func(l journal.Loader) error { return r.fill(ctx, l) })
+		err := kv.Load(ctx, dir, x.opt.NoHistory, func(l journal.Loader) error { return r.fill(ctx, l) })
 		if err == nil {
 			return x.result(r), nil
 		}

@@ -127,13 +127,10 @@ func Open(ctx context.Context, r io.Reader, opt Options) (*File, error) {
 
 // Extract converts the snapshot to the files of a store in the empty directory dir.
 func (f *File) Extract(ctx context.Context, dir string) error {
-	switch {
-	case f.digest.native:
+	if f.digest.native {
 		return withName(f.input, f.extractNative(ctx, dir))
-	case f.NoHistory:
-		return withName(f.input, kv.ImportCompacted(ctx, f.path, dir, f.progress))
 	}
-	return withName(f.input, kv.Import(ctx, f.path, dir, f.progress))
+	return withName(f.input, kv.Import(ctx, f.path, dir, f.NoHistory, f.progress))
 }
 
 // Close deletes the temporary copy, if there is one.

@@ -35,7 +35,7 @@ func (r request) caller() kv.Caller {
 //
 // The errors are [ErrAmbiguous] and those of [kv.Import]. It calls progress as [kv.Import] does.
 func (d *Dir) Extract(ctx context.Context, dir string, progress func(percent int)) error {
-	if err := kv.Import(ctx, Database(d.path), dir, progress); err != nil {
+	if err := kv.Import(ctx, Database(d.path), dir, false, progress); err != nil {
 		return err
 	}
 	return kv.EditSnapshot(vfs.Default, dir, func(s *kv.Store, applied uint64) error {
