@@ -134,18 +134,9 @@ func (l *Loader) encode(c etcdsnap.Change) error {
 		return etcdsnap.Damaged("invalid change of key %q at revision %d", c.GetKey(), c.GetModRevision())
 	}
 	l.key = mvcc.AppendSuffix(mvcc.AppendPrefix(l.key[:0], c.Key), mvcc.Revision{Main: c.ModRevision, Sub: c.Sub})
-	l.value = appendValue(l.value[:0], c.ModRevision, mvcc.Meta{Create: c.CreateRevision, Version: c.Version, Lease: c.Lease}, c.Value)
+	l.value = mvcc.AppendValue(l.value[:0], c.ModRevision, mvcc.Meta{Create: c.CreateRevision, Version: c.Version, Lease: c.Lease}, c.Value)
 	l.indexed = l.indexed || len(c.Value) >= engine.LargeValue
 	return nil
-}
-
-// appendValue appends the Pebble value of a key version or of an index entry. For a delete it appends nothing.
-func appendValue(dst []byte, main int64, m mvcc.Meta, value []byte) []byte {
-	if m.Version == 0 {
-		return dst
-	}
-	var head [mvcc.MaxMetaLen]byte
-	return append(append(dst, head[:mvcc.PutMeta(head[:], main, m)]...), value...)
 }
 
 // Entry implements [journal.Loader].

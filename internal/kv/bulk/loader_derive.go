@@ -55,7 +55,7 @@ func (s *scan) add(c *mvcc.Change) (err error) {
 	if err == nil && s.indexed && !s.checkOnly && !s.isObsolete(c, &s.last) {
 		var length [binary.MaxVarintLen64]byte
 		s.key = mvcc.ToIndexKey(mvcc.AppendSuffix(mvcc.AppendPrefix(s.key[:0], c.Key), c.Revision))
-		s.value = appendValue(s.value[:0], c.Main, c.Meta, binary.AppendUvarint(length[:0], uint64(len(c.Value))))
+		s.value = mvcc.AppendValue(s.value[:0], c.Main, c.Meta, binary.AppendUvarint(length[:0], uint64(len(c.Value))))
 		err = s.index.Set(s.key, s.value)
 	}
 	s.last = mvcc.Change{Key: append(s.last.Key[:0], c.Key...), Revision: c.Revision, Meta: c.Meta}

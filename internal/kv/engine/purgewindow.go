@@ -211,8 +211,8 @@ func (w *purgeWindow) findObsolete(it *pebble.Iterator, k *purgeKey) (obsolete [
 			if err != nil {
 				return nil, err
 			}
-			var meta [mvcc.MaxMetaLen]byte
-			v.versionLen, v.indexLen = mvcc.PutMeta(meta[:], c.Main, c.Meta)+c.ValueLen(), stored.Len()
+			head := mvcc.AppendValue(make([]byte, 0, mvcc.MaxMetaLen), c.Main, c.Meta, nil)
+			v.versionLen, v.indexLen = len(head)+c.ValueLen(), stored.Len()
 		}
 		obsolete = append(obsolete, v)
 	}

@@ -51,15 +51,11 @@ func (c *ChangeCache) Add(changes []Change) {
 	}
 	for i := range changes {
 		change := &changes[i]
-		var head [MaxMetaLen]byte
-		n := 0
-		if !change.Deleted() {
-			n = PutMeta(head[:], change.Main, change.Meta)
-		}
-		for _, number := range [...]int{int(change.Main - b.first), len(change.Key), n + len(change.Value)} {
+		head := AppendValue(make([]byte, 0, MaxMetaLen), change.Main, change.Meta, nil)
+		for _, number := range [...]int{int(change.Main - b.first), len(change.Key), len(head) + len(change.Value)} {
 			b.data = binary.AppendUvarint(b.data, uint64(number))
 		}
-		b.data, b.last = append(append(append(b.data, change.Key...), head[:n]...), change.Value...), change.Main
+		b.data, b.last = append(append(append(b.data, change.Key...), head...), change.Value...), change.Main
 	}
 }
 

@@ -98,8 +98,7 @@ func TestSplitVersion(t *testing.T) {
 
 // TestGolden checks the encoding on disk, which must not change.
 func TestGolden(t *testing.T) {
-	meta := make([]byte, MaxMetaLen)
-	meta = meta[:PutMeta(meta, 300, Meta{Create: 2, Version: 5, Lease: 128})]
+	meta := AppendValue(nil, 300, Meta{Create: 2, Version: 5, Lease: 128}, nil)
 	record := AppendEvent(nil, 7, 7, Updated, []byte("a"))
 	record = AppendEvent(record, 7, 9, Deleted, []byte("bc"))
 	record = AppendEvent(record, 9, 9, Created, []byte("d"))
@@ -125,13 +124,12 @@ func TestGolden(t *testing.T) {
 
 func TestValue(t *testing.T) {
 	for _, m := range []Meta{{1, 1, 0}, {7, 3, -1}, {math.MaxInt64, math.MaxInt64, math.MinInt64}} {
-		var head [MaxMetaLen]byte
-		n := PutMeta(head[:], math.MaxInt64, m)
-		got, value, ok := SplitValue(append(head[:n:n], "value"...), math.MaxInt64)
+		head := AppendValue(nil, math.MaxInt64, m, nil)
+		got, value, ok := SplitValue(AppendValue(nil, math.MaxInt64, m, []byte("value")), math.MaxInt64)
 		if !ok || got != m || string(value) != "value" {
 			t.Errorf("%+v was decoded as %+v %q %v", m, got, value, ok)
 		}
-		for i := 1; i < n; i++ {
+		for i := 1; i < len(head); i++ {
 			if _, _, ok := SplitValue(head[:i], math.MaxInt64); ok {
 				t.Errorf("%+v truncated to %d bytes was accepted", m, i)
 			}
@@ -231,8 +229,7 @@ func FuzzValues(f *testing.F) {
 		if !ok || len(stored) == 0 || m.Create > main {
 			return
 		}
-		var head [MaxMetaLen]byte
-		again, rest, ok := SplitValue(append(head[:PutMeta(head[:], main, m)], value...), main)
+		again, rest, ok := SplitValue(AppendValue(nil, main, m, value), main)
 		if !ok || again != m || !bytes.Equal(rest, value) {
 			t.Fatalf("%x at %d is %+v %x, and then %+v %x", stored, main, m, value, again, rest)
 		}

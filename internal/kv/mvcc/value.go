@@ -9,15 +9,18 @@ type Meta struct {
 	Lease   int64 // ID of the lease, 0 for none
 }
 
-// MaxMetaLen is the maximum number of bytes that [PutMeta] writes.
+// MaxMetaLen is the maximum number of bytes that [AppendValue] adds to a value.
 const MaxMetaLen = 3 * binary.MaxVarintLen64
 
-// PutMeta encodes a key version's metadata at the start of dst, and returns the number of bytes written. The main
-// argument is the version's revision, which must be at least m.Create.
-func PutMeta(dst []byte, main int64, m Meta) int {
-	n := binary.PutUvarint(dst, uint64(main-m.Create))
-	n += binary.PutUvarint(dst[n:], uint64(m.Version))
-	return n + binary.PutUvarint(dst[n:], uint64(m.Lease))
+// AppendValue appends the stored form of a key version: its metadata, followed by value. For a tombstone it appends
+// nothing. The main argument is the version's revision, which must be at least m.Create.
+func AppendValue(dst []byte, main int64, m Meta, value []byte) []byte {
+	if m.Version == 0 {
+		return dst
+	}
+	dst = binary.AppendUvarint(dst, uint64(main-m.Create))
+	dst = binary.AppendUvarint(dst, uint64(m.Version))
+	return append(binary.AppendUvarint(dst, uint64(m.Lease)), value...)
 }
 
 // SplitValue splits a stored key version into its metadata and the user's value. The value aliases the input. For a

@@ -57,17 +57,14 @@ func BatchBytes(key, value []byte) int { return 2*len(key) + len(value) + Suffix
 func (w *Writer) write(b *pebble.Batch, space byte, c *Change, value []byte) {
 	w.key = AppendSuffix(AppendPrefix(w.key[:0], c.Key), c.Revision)
 	w.key[0] = space
-	var head [MaxMetaLen]byte
-	n := 0
+	head := AppendValue(make([]byte, 0, MaxMetaLen), c.Main, c.Meta, nil)
 	if c.Deleted() {
 		value = nil
-	} else {
-		n = PutMeta(head[:], c.Main, c.Meta)
 	}
-	op := b.SetDeferred(len(w.key), n+len(value))
+	op := b.SetDeferred(len(w.key), len(head)+len(value))
 	copy(op.Key, w.key)
-	copy(op.Value, head[:n])
-	copy(op.Value[n:], value)
+	copy(op.Value, head)
+	copy(op.Value[len(head):], value)
 	_ = op.Finish() // fails only for indexed batches
 }
 
