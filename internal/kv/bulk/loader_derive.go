@@ -81,13 +81,7 @@ func (s *scan) addEvent(c, older *mvcc.Change) error {
 	if c.Main < s.compacted() || s.checkOnly {
 		return nil
 	}
-	kind := mvcc.Updated
-	switch {
-	case c.Deleted():
-		kind = mvcc.Deleted
-	case c.Version == 1 && (older == nil || older.Deleted()): // see mvcc.Writer.MissedDelete
-		kind = mvcc.Created
-	}
+	kind := mvcc.KindOf(c.Deleted(), c.Version == 1 && (older == nil || older.Deleted())) // see mvcc.Writer.MissedDelete
 	s.key, s.value = mvcc.AppendEventKey(s.key[:0], c.Revision), append(append(s.value[:0], byte(kind)), c.Key...)
 	return s.derived.Add(s.key, s.value)
 }

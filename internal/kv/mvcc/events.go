@@ -38,6 +38,17 @@ const (
 	Created EventKind = 2
 )
 
+// KindOf returns the kind of a change. created is ignored for a delete.
+func KindOf(deleted, created bool) EventKind {
+	switch {
+	case deleted:
+		return Deleted
+	case created:
+		return Created
+	}
+	return Updated
+}
+
 // eventRecordLen is the size, in bytes, at which an event log record is closed and a new
 // record begins.
 const eventRecordLen = 32 << 10

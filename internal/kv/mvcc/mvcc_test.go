@@ -149,7 +149,7 @@ func TestEvents(t *testing.T) {
 	var record []byte
 	last := want[0].Main
 	for _, e := range want {
-		record = AppendEvent(record, last, e.Main, kindOf(e), e.Key)
+		record = AppendEvent(record, last, e.Main, KindOf(e.Deleted, e.Created), e.Key)
 		last = e.Main
 	}
 	got, err := AppendEvents(nil, AppendEventKey(nil, want[0].Revision), record)
@@ -161,16 +161,6 @@ func TestEvents(t *testing.T) {
 			t.Fatalf("event %d: %+v, want %+v", i, e, w)
 		}
 	}
-}
-
-func kindOf(e Event) EventKind {
-	switch {
-	case e.Deleted:
-		return Deleted
-	case e.Created:
-		return Created
-	}
-	return Updated
 }
 
 // TestEventsOfOlderFormat checks that records without the kind Created can be read.

@@ -101,14 +101,8 @@ func visitEventsFrom(revision int64, key, record []byte, visit func(key, record 
 	var w EventWriter
 	events, err := AppendEvents(nil, key, record)
 	for _, e := range events {
-		kind := Updated
-		if e.Deleted {
-			kind = Deleted
-		} else if e.Created {
-			kind = Created
-		}
 		if err == nil && e.Main >= revision {
-			err = w.Add(e.Revision, kind, e.Key, visit)
+			err = w.Add(e.Revision, KindOf(e.Deleted, e.Created), e.Key, visit)
 		}
 	}
 	return cmp.Or(err, w.Flush(visit))

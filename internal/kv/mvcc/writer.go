@@ -72,13 +72,7 @@ func (w *Writer) events(b *pebble.Batch, changes []Change) error {
 	set := func(key, record []byte) error { return b.Set(key, record, nil) }
 	for i := range changes {
 		c := &changes[i]
-		kind := Updated
-		switch {
-		case c.Deleted():
-			kind = Deleted
-		case c.Version == 1 && !w.MissedDelete:
-			kind = Created
-		}
+		kind := KindOf(c.Deleted(), c.Version == 1 && !w.MissedDelete)
 		if err := w.log.Add(c.Revision, kind, c.Key, set); err != nil {
 			return err
 		}
