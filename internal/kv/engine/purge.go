@@ -39,9 +39,8 @@ type purger struct {
 	deleted     atomic.Int64             // bytes of the versions that were deleted since purger.reclaim last began
 	reclaimedTo atomic.Int64             // purger.reclaim has finished for this compacted revision
 
-	mu         sync.Mutex
-	purgedTo   int64         // the purge up to this compacted revision is complete
-	progressed chan struct{} // closed and replaced when purgedTo increases
+	purgedTo   atomic.Int64 // the purge up to this compacted revision is complete
+	progressed wait.Changes // notified when purgedTo increases, and when the purger has stopped
 }
 
 // PurgeLimits bound how much compacted history is deleted at once. Tests lower them.
@@ -63,10 +62,8 @@ func defaultPurgeLimits() PurgeLimits {
 // to be used.
 func (e *Engine) startPurge(d *Database) {
 	ctx, cancel := context.WithCancel(context.Background())
-	d.purger = &purger{
-		e: e, database: d, purgedTo: -1, ctx: ctx, cancel: cancel,
-		wake: make(chan struct{}, 1), done: make(chan struct{}), progressed: make(chan struct{}),
-	}
+	d.purger = &purger{e: e, database: d, ctx: ctx, cancel: cancel, wake: make(chan struct{}, 1), done: make(chan struct{})}
+	d.purger.purgedTo.Store(-1)
 	d.purger.reclaimedTo.Store(-1)
 	d.purger.notify()
 	go d.purger.run()
@@ -89,6 +86,7 @@ func (p *purger) stop() {
 }
 
 func (p *purger) run() {
+	defer p.progressed.Notify()
 	defer close(p.done)
 	var reclaiming sync.WaitGroup // on a full disk, a merge may have to wait for the next purge
 	reclaiming.Go(p.reclaimLoop)
@@ -122,18 +120,15 @@ func (p *purger) run() {
 // delete.
 func (p *purger) purgeCompacted() (worked bool, err error) {
 	compacted := p.database.State.Load().purgeLimit()
-	if compacted <= p.purgedTo {
+	if compacted <= p.purgedTo.Load() {
 		return false, nil
 	}
 	p.e.nextEpoch(p.database).Wait()
 	if err := p.purge(compacted); err != nil {
 		return true, fmt.Errorf("purge the history before revision %d: %w", compacted, err)
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.purgedTo = compacted
-	close(p.progressed)
-	p.progressed = make(chan struct{})
+	p.purgedTo.Store(compacted)
+	p.progressed.Notify()
 	return true, nil
 }
 
@@ -180,41 +175,25 @@ func (p *purger) engineBusy() bool {
 // Purged waits until the history that was compacted before the call is durably deleted. It does not wait for history
 // that backups still need.
 func (e *Engine) Purged(ctx context.Context) error {
-	var d *Database
-	var compacted int64
-	for {
-		if live := e.Live(); live == nil {
-			return ErrClosed
-		} else if live != d { // Restore may replace the database during the wait
-			d, compacted = live, live.State.Load().purgeLimit()
-			defer d.Hurry()()
-		}
-		purgedTo, progressed := d.purger.progress()
-		if purgedTo >= compacted {
+	for d := e.Live(); d != nil; d = e.Live() { // Restore may replace the database during the wait
+		defer d.Hurry()()
+		p, compacted := d.purger, d.State.Load().purgeLimit()
+		purged := func() bool { return p.purgedTo.Load() >= compacted }
+		p.progressed.Await(ctx, wait.NoTimeout, func() bool { return purged() || wait.IsClosed(p.done) })
+		switch {
+		case purged() && e.Live() == d:
 			return e.Use(e.Flush)
-		}
-		select {
-		case <-progressed:
-		case <-d.purger.done:
-			if err := e.Failure(); err != nil {
-				return err
-			}
-		case <-ctx.Done():
+		case ctx.Err() != nil:
 			return fmt.Errorf("wait for the purge of the history before revision %d: %w", compacted, ctx.Err())
+		case e.Failure() != nil:
+			return e.Failure()
 		}
 	}
+	return ErrClosed
 }
 
 // IsPurged reports whether all compacted history is deleted, except what backups still need, and the merge that may
 // follow a purge has ended.
 func (d *Database) IsPurged() bool {
 	return d.purger.reclaimedTo.Load() >= d.State.Load().purgeLimit()
-}
-
-// progress returns the revision up to which compacted history has been deleted, and a channel that is closed when that
-// revision advances.
-func (p *purger) progress() (int64, <-chan struct{}) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.purgedTo, p.progressed
 }

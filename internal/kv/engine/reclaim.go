@@ -46,22 +46,13 @@ type unmerged struct {
 // reclaimLoop frees space after each purge, until the purger stops. Only a compaction causes a purge, so the records of
 // revoked leases stay in the tables until the next compaction, or until further writes make Pebble merge them.
 func (p *purger) reclaimLoop() {
-	for done := int64(-1); ; {
-		purgedTo, progressed := p.progress()
-		if purgedTo == done {
-			select {
-			case <-progressed:
-				continue
-			case <-p.ctx.Done():
-				return
-			}
-		}
-		atStart := done < 0
+	for p.progressed.Await(p.ctx, wait.NoTimeout, func() bool { return p.purgedTo.Load() != p.reclaimedTo.Load() }) {
+		purgedTo := p.purgedTo.Load()
+		atStart := p.reclaimedTo.Load() < 0
 		p.deleted.Store(0)
 		err := p.reclaim(purgedTo) // backgroundError has handled a failed flush or merge
 		if err == nil {
-			done = purgedTo
-			p.reclaimedTo.Store(done)
+			p.reclaimedTo.Store(purgedTo)
 		}
 		// p.reclaim flushes the memtable and may rewrite all tables, which leaves the block cache cold. So wait for
 		// longPause before the next call, unless purges delete at least smallPurge bytes meanwhile.
