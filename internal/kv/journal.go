@@ -41,7 +41,7 @@ func (j Journal) MeasureContent(ctx context.Context) (bytes int64, err error) {
 // MinContent estimates a lower bound on the store's size without compacted history. It reads no files. Until the next
 // compaction, the bound is at least the last result of MeasureContent.
 func (j Journal) MinContent() (bytes int64) {
-	measure(j.s, func(d *engine.Database, m *pebble.Metrics) { bytes = d.MinContent(m) })
+	engineOf(j.s).Measure(func(d *engine.Database, m *pebble.Metrics) { bytes = d.MinContent(m) })
 	return bytes
 }
 

@@ -22,7 +22,7 @@ type Files struct {
 
 // Files measures the store's files. All values are 0 while the store is not open.
 func (s *Store) Files() (out Files) {
-	measure(s, func(d *engine.Database, m *pebble.Metrics) {
+	engineOf(s).Measure(func(d *engine.Database, m *pebble.Metrics) {
 		out = Files{
 			Count:     int64(m.Table.Local.LiveCount + m.BlobFiles.Local.LiveCount),
 			Bytes:     engine.LiveBytes(m),

@@ -16,7 +16,7 @@ type storeStats struct {
 
 // Stats returns the store's current sizes.
 func (s *Store) Stats() (out storeStats) {
-	measure(s, func(_ *engine.Database, m *pebble.Metrics) {
+	engineOf(s).Measure(func(_ *engine.Database, m *pebble.Metrics) {
 		out = storeStats{int64(m.DiskSpaceUsage()), engine.LiveBytes(m), m.BlockCache.Size, m.ReadAmp()}
 	})
 	return out

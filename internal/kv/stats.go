@@ -72,7 +72,7 @@ func (s *Store) Purged(ctx context.Context) error { return engineOf(s).Purged(ct
 // bytes. settled is true when all compacted history is purged and no tables are being
 // merged.
 func (s *Store) ImageBytes() (size int64, settled bool) {
-	measure(s, func(d *engine.Database, m *pebble.Metrics) {
+	engineOf(s).Measure(func(d *engine.Database, m *pebble.Metrics) {
 		size, settled = engine.LiveBytes(m)+d.Unflushed.Load(), d.IsPurged() && m.Compact.NumInProgress == 0 && !d.Merging()
 	})
 	return size, settled
@@ -89,7 +89,7 @@ func (s *Store) Size() (total, used int64) {
 // history doesn't count toward the storage quota. It is excluded even from the total, because etcd's tools and alerts
 // compare the total with the quota.
 func (s *Store) sizes() (total, used, held int64) {
-	measure(s, func(d *engine.Database, m *pebble.Metrics) {
+	engineOf(s).Measure(func(d *engine.Database, m *pebble.Metrics) {
 		unflushed := d.Unflushed.Load()
 		total, used, held = int64(m.DiskSpaceUsage())+unflushed, engine.LiveBytes(m)-engine.Garbage(m)+unflushed, 0
 		content, st := max(d.ContentBound(m), d.MinContent(m)), d.State.Load()
@@ -104,13 +104,4 @@ func (s *Store) sizes() (total, used, held int64) {
 		}
 	})
 	return total, used, held
-}
-
-// measure calls f with the current database and its metrics, unless the store is not open. If a flush finishes
-// meanwhile, it calls f again with new metrics.
-func measure(s *Store, f func(*engine.Database, *pebble.Metrics)) {
-	if h, err := engineOf(s).Acquire(); err == nil {
-		defer h.Release()
-		h.Database.Measure(f)
-	}
 }

@@ -153,13 +153,18 @@ func (e *Engine) FlushPaced(d *Database) error {
 
 func closeQuietly(c io.Closer) { _ = c.Close() }
 
-// Measure calls f with Pebble's metrics. It retries if a flush completes during the call, because the flushed bytes may
-// then be missing from both the metrics and d.Unflushed.
-func (d *Database) Measure(f func(*Database, *pebble.Metrics)) {
+// Measure calls f with the current database and Pebble's metrics, unless the engine is not open. It retries if a flush
+// completes during the call, because the flushed bytes may then be missing from both the metrics and Database.Unflushed.
+func (e *Engine) Measure(f func(*Database, *pebble.Metrics)) {
+	h, err := e.Acquire()
+	if err != nil {
+		return
+	}
+	defer h.Release()
 	for {
-		flushes := d.load.flushes.Load()
-		f(d, d.Metrics())
-		if d.load.flushes.Load() == flushes {
+		flushes := h.load.flushes.Load()
+		f(h.Database, h.Metrics())
+		if h.load.flushes.Load() == flushes {
 			return
 		}
 	}
