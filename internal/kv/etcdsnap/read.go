@@ -127,21 +127,20 @@ func (st *State) readRevisions(tx *bolt.Tx) error {
 	return nil
 }
 
-func (st *State) readLeasesAndAlarms(tx *bolt.Tx) error {
-	fromMuster := get(tx, metaBucket, appliedIndexKey) == nil // etcd keeps an outdated remainingBucket
+func (f *File) readLeasesAndAlarms(tx *bolt.Tx) error {
 	err := cmp.Or(
 		each(tx, leaseBucket, func(id, value []byte) error {
 			var l leasepb.Lease
 			err := proto.Unmarshal(value, &l)
-			if b := get(tx, remainingBucket, string(id)); fromMuster && len(b) == 8 {
+			if b := get(tx, remainingBucket, string(id)); f.ByMuster && len(b) == 8 { // etcd keeps an outdated remainingBucket
 				l.RemainingTTL = int64(binary.BigEndian.Uint64(b))
 			}
-			st.Leases = append(st.Leases, Lease{l.ID, l.TTL, l.RemainingTTL})
+			f.Leases = append(f.Leases, Lease{l.ID, l.TTL, l.RemainingTTL})
 			return err
 		}),
-		each(tx, alarmBucket, func(key, _ []byte) error { return appendDecoded(&st.Alarms, &pb.AlarmMember{}, key) }),
+		each(tx, alarmBucket, func(key, _ []byte) error { return appendDecoded(&f.Alarms, &pb.AlarmMember{}, key) }),
 	)
-	st.Alarms = slices.DeleteFunc(st.Alarms, func(a *pb.AlarmMember) bool { return a.MemberID == MigrationAlarm })
+	f.Alarms = slices.DeleteFunc(f.Alarms, func(a *pb.AlarmMember) bool { return a.MemberID == MigrationAlarm })
 	return err
 }
 
