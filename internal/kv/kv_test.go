@@ -354,3 +354,12 @@ func TestClosed(t *testing.T) {
 		t.Errorf("after Close: %v, want %v", err, ErrClosed)
 	}
 }
+
+// A lease checkpoint would be damaged without the header that EncodeLeaseCheckpoint adds.
+func TestEncodeRefusesOtherRequests(t *testing.T) {
+	for _, r := range []proto.Message{&pb.RangeRequest{}, &pb.AuthUserGetRequest{}, &pb.LeaseCheckpointRequest{}} {
+		if command, err := Encode(r); err == nil {
+			t.Errorf("a %T was encoded as %x", r, command)
+		}
+	}
+}
