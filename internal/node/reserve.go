@@ -103,8 +103,12 @@ func (r *reserve) start() {
 	}
 }
 
-// await waits for a new run of a task of the reserve.
+// await waits for a new run of a task of the reserve. It returns at once if the reserve was never started, as on a node
+// that awaits a repair.
 func (r *reserve) await(ctx context.Context, t *wait.Task) error {
+	if t == nil {
+		return nil
+	}
 	_, err := live.Receive(ctx, r.n.live, t.Request())
 	return err
 }
@@ -117,7 +121,7 @@ func (n *Node) Disk() DiskState {
 	return DiskState{}
 }
 
-// CheckDisk checks the disks now, and returns when [Node.Disk] has the result. The member must store data.
+// CheckDisk checks the disks now, and returns when [Node.Disk] has the result.
 func (n *Node) CheckDisk(ctx context.Context) error { return n.reserve.await(ctx, n.reserve.checks) }
 
 // written returns how many bytes the log and the state machine have written so far.

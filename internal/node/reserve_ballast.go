@@ -97,7 +97,6 @@ func (r *reserve) nextPart(st *reserveState) (part ballast.Amount) {
 }
 
 // ReleaseBallast deletes the ballast files, except those for the next start. It returns when that is done or ctx ends.
-// The member must store data.
 func (n *Node) ReleaseBallast(ctx context.Context) {
 	n.reserve.files.releaseAll.Store(true)
 	_ = n.reserve.await(ctx, n.reserve.adjustments) // the files are deleted in any case
