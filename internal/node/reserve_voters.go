@@ -177,10 +177,12 @@ func (r *reserve) respond(ctx context.Context, peer wire.Hello, req wire.Room) w
 	if v := r.n.live.View(); st == nil || v.InCluster() && peer.ClusterID != v.Status.ClusterID {
 		return member.NotMemberResponse()
 	}
-	var d diskRoom
-	r.n.live.RunOwned(func() { d = r.roomIn(r.makeRoom(ctx, req.Wanted)) })
-	if d.short() != st.own.short() {
+	var s ballast.Space
+	r.n.live.RunOwned(func() { s = r.makeRoom(ctx, req.Wanted) })
+	if s.LacksRoom() != st.LacksRoom() {
 		r.checks.Wake()
 	}
-	return wire.Response{Room: &d.RoomReply}
+	// Don't report space that is only about to be freed. A caller that is short would count on it, and fill its own disk.
+	s.MinHeadroom = ballast.Amount{Bytes: max(s.MinHeadroom.Bytes, 0), Inodes: max(s.MinHeadroom.Inodes, 0)}
+	return wire.Response{Room: new(r.roomIn(s).RoomReply)}
 }

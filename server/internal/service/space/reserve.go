@@ -279,8 +279,12 @@ func (r *Reserve) setAlarm(ctx context.Context, d node.DiskState, a *alarm) {
 		a.member, a.lowest, a.disarmed = g.KnownAs(), have, false
 	}
 	a.lowest = amount{Bytes: min(a.lowest.Bytes, have.Bytes), Inodes: min(a.lowest.Inodes, have.Inodes)}
+	raised := r.isRaised(a.member)
+	if a.raised && raised { // the node may have measured before the alarm was raised
+		d.MinHeadroom = a.minHeadroom(d.Space)
+	}
 	a.refuses = d.Short() && d.LacksRoom() && !d.Spared
-	switch raised := r.isRaised(a.member); {
+	switch {
 	case g.Leader == 0:
 	case a.refuses:
 		a.raised, a.disarmed = true, a.disarmed || a.raised && !raised

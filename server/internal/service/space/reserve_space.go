@@ -43,9 +43,7 @@ func (r *Reserve) needs(s ballast.Space) ballast.Needs {
 	s.Needs = storeNeeds(r.store.Files(), s.Total)
 	a := r.alarm.Load()
 	if a.raised && r.isRaised(a.member) {
-		if !a.disarmed {
-			s.MinHeadroom = recoveryFrom(s, a.lowest)
-		}
+		s.MinHeadroom = a.minHeadroom(s)
 		return s.Needs
 	}
 	s.Undecided = !a.refuses
@@ -62,11 +60,13 @@ func (r *Reserve) needs(s ballast.Space) ballast.Needs {
 	return s.Needs
 }
 
-// recoveryFrom returns the headroom at which a shortage of bytes or inodes is over. lowest is the least headroom during
-// the shortage. The headroom must grow by more than its normal fluctuation, or the alarm NOSPACE would flap without
-// anyone freeing space.
-func recoveryFrom(s ballast.Space, lowest amount) (want amount) {
-	margin, fluctuation := s.Margin(), s.Fluctuation()
+// minHeadroom returns the headroom at which the shortage that has raised the alarm is over. The headroom must grow by
+// more than its normal fluctuation, or the alarm would flap without anyone freeing space.
+func (a *alarm) minHeadroom(s ballast.Space) (want amount) {
+	if a.disarmed {
+		return want
+	}
+	lowest, margin, fluctuation := a.lowest, s.Margin(), s.Fluctuation()
 	if lowest.Bytes < 0 {
 		want.Bytes = max(lowest.Bytes+fluctuation.Bytes, margin.Bytes/2)
 	}

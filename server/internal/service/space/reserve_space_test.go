@@ -40,7 +40,7 @@ func TestOnlyTheResourceThatWasShortMustRecover(t *testing.T) {
 		{Bytes: -20 * mib, Inodes: 100}: true,  // another program had taken the space
 		{Bytes: -1, Inodes: 100}:        false, // a snapshot has shortened the log
 	} {
-		s.MinHeadroom = recoveryFrom(s, lowest)
+		s.MinHeadroom = (&alarm{lowest: lowest}).minHeadroom(s)
 		if got := !s.LacksRoom(); got != want {
 			t.Errorf("after a headroom of %v, the shortage is over: %t", lowest, got)
 		}
