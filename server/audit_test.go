@@ -214,11 +214,11 @@ func TestAuditOverHTTP(t *testing.T) {
 		put := `{"key":"aw==","value":"` + b64(auditSecret) + `"}`
 
 		var forged []string
-		for _, v := range []string{"guess", "grpc", "elsewhere", "CN=other", "1"} {
-			forged = append(forged, "muster-audit-sender-bin", v)
+		for _, v := range []string{"guess", "elsewhere", "json", "elsewhere", "CN=other", "1", "CN=issuer"} {
+			forged = append(forged, "muster-origin-bin", v)
 		}
 		pb.NewKVClient(a.dial()).Put(metadata.AppendToOutgoingContext(patient(t), forged...), &pb.PutRequest{Key: []byte("k")})
-		send("/v3/kv/put", put, "Authorization", token, "Grpc-Metadata-Muster-Audit-Sender-Bin", b64("guess"))
+		send("/v3/kv/put", put, "Authorization", token, "Grpc-Metadata-Muster-Origin-Bin", b64("guess"))
 		send("/v3beta/kv/put", put)
 		send("/v3/kv/put", auditSecret)
 		send("/v3/kv/put", put, "Origin", "https://example.org")

@@ -238,7 +238,7 @@ func newServer(
 	s.services.Node = dataNode{s.node}
 	s.outages = &outage.Log{Member: s.services, Status: s.node.Status, NodeEvents: &cb.events}
 	s.audit = s.newAudit()
-	s.inProcess = gateway.NewInProcess(append(etcdapi.CountingDialOptions(), s.audit.DialOptions()...)...)
+	s.inProcess = gateway.NewInProcess()
 	s.admin = s.newAdmin()
 	s.budget = budget.New(cfg.Limits.responseBytes(), log)
 	s.budget.MaxResponse = cfg.Limits.MaxResponseBytes

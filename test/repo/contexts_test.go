@@ -20,9 +20,9 @@ var contextKeys = map[string]string{
 	"internal/node":                       "reserveKey termKey",
 	"internal/timeline":                   "requestKey",
 	"server":                              "tlsState",
-	"server/internal/clientport/audit":    "callKey httpRequestKey streamKey",
+	"server/internal/clientport/audit":    "callKey",
 	"server/internal/clientport/etcdapi":  "callKey countedKey refusalKey",
-	"server/internal/clientport/gateway":  "callContextKey",
+	"server/internal/clientport/gateway":  "OriginKey callContextKey",
 	"server/internal/clientport/listener": "slotKey",
 	"server/internal/clientport/route":    "requestKey",
 

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/server/internal/clientport/gateway"
 	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
@@ -39,7 +40,7 @@ func (c *call) record(res result, req, resp any, err error) {
 	if !c.log.wants(c.class, res) {
 		return
 	}
-	from, ok := c.log.senderOf(c.ctx)
+	from, ok := senderOf(c.ctx)
 	if !ok {
 		return
 	}
@@ -77,7 +78,7 @@ func (l *Log) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, ne
 // written.
 func (l *Log) programCall(ctx context.Context, method string, err error) {
 	if res := resultOf(err, false); l.wants(route.Routine, res) {
-		from, _ := l.senderOf(ctx)
+		from, _ := senderOf(ctx)
 		l.record(entry{sender: from, action: method, class: route.Routine, result: res, err: status.Code(err).String()}, func(*recordBuilder) {})
 	}
 }
@@ -95,13 +96,10 @@ type stream struct {
 	grpc.ServerStream
 	call
 
-	mu        sync.Mutex
-	pending   []any // the requests without a response, oldest first
-	received  bool
-	hiddenErr error // see setHiddenError
+	mu       sync.Mutex
+	pending  []any // the requests without a response, oldest first
+	received bool
 }
-
-type streamKey struct{}
 
 // Stream is the interceptor that records the requests of streams.
 func (l *Log) Stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
@@ -110,15 +108,11 @@ func (l *Log) Stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo,
 		l.programCall(ss.Context(), info.FullMethod, err)
 		return err
 	}
-	s := &stream{ServerStream: ss}
-	s.call = l.newCall(context.WithValue(ss.Context(), streamKey{}, s), info.FullMethod, nil)
+	s := &stream{ServerStream: ss, call: l.newCall(ss.Context(), info.FullMethod, nil)}
 	err := next(srv, s)
 	s.end(err)
 	return err
 }
-
-// Context implements grpc.ServerStream.
-func (s *stream) Context() context.Context { return s.ctx }
 
 // RecvMsg implements grpc.ServerStream.
 func (s *stream) RecvMsg(m any) error {
@@ -181,24 +175,18 @@ func watchError(resp *pb.WatchResponse) error {
 	return errors.New(resp.GetCancelReason())
 }
 
-// setHiddenError stores the error of an internal call that the stream's handler has made, for the audit record. The
-// handler may hide that error: as in etcd, Observe returns nil if the caller may not read the election.
-func (s *stream) setHiddenError(err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.hiddenErr = err
-}
-
 // end is called when the stream's handler returns err. It writes an audit record for the request that was being served,
 // or for the refusal of the stream itself.
 func (s *stream) end(err error) {
 	req := s.takeRequest()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// The handler may hide the error of an internal call: as in etcd, Observe returns nil if the caller may not read the
+	// election.
+	err = cmp.Or(err, gateway.OriginOf(s.ctx).LastError())
 	if s.method == observeMethod && s.received && s.ctx.Err() != nil {
-		err, s.hiddenErr = nil, nil // Observe normally ends when its caller cancels it
+		err = nil // Observe normally ends when its caller cancels it
 	}
-	err = cmp.Or(err, s.hiddenErr)
 	if req != nil || !s.received && err != nil && s.ctx.Err() == nil {
 		s.record(resultOf(err, s.class == route.Change), req, nil, err)
 	}

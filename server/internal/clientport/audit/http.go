@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"net/http"
 	"strings"
-	"sync/atomic"
 
 	"google.golang.org/grpc/status"
 
@@ -28,21 +27,8 @@ const (
 // parameters are the query parameters that are recorded. Others may hold secrets.
 var parameters = []string{"to", "addr", "gone", "below_floor", "folder", "name", "offset", "prefix", "keys", "bytes"}
 
-// httpRequest is an HTTP request in flight.
-type httpRequest struct {
-	sender
-	passedOn atomic.Bool // it has become a gRPC call or a read of the console, which gets the record
-}
-
-type httpRequestKey struct{}
-
-// httpRequestOf returns the request to which ctx belongs, or nil.
-func httpRequestOf(ctx context.Context) *httpRequest {
-	r, _ := ctx.Value(httpRequestKey{}).(*httpRequest)
-	return r
-}
-
-// Serve calls next, and writes an audit record if the request's route calls for one. r must come from [route.With].
+// Serve calls next, and writes an audit record if the request's route calls for one. r must come from [route.With],
+// and its context must have a [gateway.Origin].
 func (l *Log) Serve(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 	if l == nil {
 		next(w, r)
@@ -53,25 +39,26 @@ func (l *Log) Serve(w http.ResponseWriter, r *http.Request, next http.HandlerFun
 	if checked.Permission == route.AsRPC && gateway.IsWebSocket(r) {
 		via = "websocket"
 	}
-	req := &httpRequest{sender: newSender(via, r.RemoteAddr, r.TLS)}
-	from := req.sender
+	origin := gateway.OriginOf(r.Context())
+	origin.Sender = newSender(via, r.RemoteAddr, r.TLS)
+	var user string
 	if class == route.Change { // the request may end the user's token
-		from.user = l.cfg.User(l.cfg.HTTPContext(r))
+		user = l.cfg.User(l.cfg.HTTPContext(r))
 	}
 	resp := &response{StatusWriter: route.StatusWriter{ResponseWriter: w}, isChange: class == route.Change}
-	next(resp, r.WithContext(context.WithValue(r.Context(), httpRequestKey{}, req)))
+	next(resp, r)
 
 	wanted := l.wants(class, resp.result(nil))
-	if class == route.Forwarded {
-		wanted = !req.passedOn.Load() && resp.Status >= http.StatusBadRequest
+	if class == route.Forwarded { // if it has become a gRPC call or a read of the console, that gets the record
+		wanted = !origin.Forwarded() && !origin.ReadKeys && resp.Status >= http.StatusBadRequest
 	}
 	if !wanted && !checked.PasswordChecked && !checked.ProofChecked {
 		return
 	}
-	if from.user = cmp.Or(checked.User, from.user); from.user == "" && !checked.PasswordChecked {
-		from.user = l.cfg.User(l.cfg.HTTPContext(r))
+	if user = cmp.Or(checked.User, user); user == "" && !checked.PasswordChecked {
+		user = l.cfg.User(l.cfg.HTTPContext(r))
 	}
-	l.recordHTTP(from, checked, r, resp)
+	l.recordHTTP(origin.Sender, user, checked, r, resp)
 }
 
 // requestBody holds the fields of an HTTP request's JSON body that go into the audit log: the destination or source
@@ -114,11 +101,12 @@ type reply struct {
 	Outcome admin.Outcome  `json:"outcome"`
 }
 
-func (l *Log) recordHTTP(from sender, checked *route.Request, r *http.Request, resp *response) {
+func (l *Log) recordHTTP(from gateway.Sender, user string, checked *route.Request, r *http.Request, resp *response) {
 	var body reply
 	_ = json.Unmarshal(resp.body, &body) // a response may have another form
 	action := r.Method + " " + r.URL.Path
-	e := entry{sender: from, action: action[:min(len(action), maxActionBytes)], class: checked.Audit, result: resp.result(&body)}
+	action = action[:min(len(action), maxActionBytes)]
+	e := entry{sender: from, user: user, action: action, class: checked.Audit, result: resp.result(&body)}
 	if e.result != succeeded {
 		e.err, body = cmp.Or(body.Code, http.StatusText(resp.Status)), reply{}
 	}
@@ -146,11 +134,11 @@ func (l *Log) ConsoleRead(ctx context.Context, key, end []byte, err error) {
 	if l == nil {
 		return
 	}
-	req := httpRequestOf(ctx)
-	req.passedOn.Store(true)
-	e := entry{sender: req.sender, action: "Range", class: route.Read, result: resultOf(err, false), err: status.Convert(err).Message()}
+	origin := gateway.OriginOf(ctx)
+	origin.ReadKeys = true
+	e := entry{sender: origin.Sender, action: "Range", class: route.Read, result: resultOf(err, false)}
 	if l.wants(route.Read, e.result) {
-		e.user = l.cfg.User(ctx)
+		e.user, e.err = l.cfg.User(ctx), status.Convert(err).Message()
 		l.record(e, func(r *recordBuilder) { r.keys(key, end) })
 	}
 }

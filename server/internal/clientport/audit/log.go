@@ -12,7 +12,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"io"
 	"io/fs"
@@ -69,11 +68,10 @@ type Config struct {
 
 // Log is an audit log. Its exported methods are safe for concurrent use. On a nil *Log they do nothing.
 type Log struct {
-	cfg    Config
-	secret string // identifies the calls that this process sends to itself
-	out    io.WriteCloser
-	wake   chan struct{} // has an element when there may be work for the writer
-	done   chan struct{} // closed when the writer has ended
+	cfg  Config
+	out  io.WriteCloser
+	wake chan struct{} // has an element when there may be work for the writer
+	done chan struct{} // closed when the writer has ended
 
 	mu       sync.Mutex
 	queue    []batch
@@ -123,7 +121,7 @@ func New(cfg Config) *Log {
 }
 
 func start(cfg Config, out io.WriteCloser) *Log {
-	l := &Log{cfg: cfg, secret: rand.Text(), out: out, wake: make(chan struct{}, 1), done: make(chan struct{})}
+	l := &Log{cfg: cfg, out: out, wake: make(chan struct{}, 1), done: make(chan struct{})}
 	l.add(l.begin("AuditStarted", maxRecordBytes), maxPending)
 	go l.write()
 	return l

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/server/internal/clientport/gateway"
 	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
@@ -79,7 +80,8 @@ func (l *Log) wants(c route.Audit, res result) bool {
 
 // entry holds the fields that the audit records of all requests have.
 type entry struct {
-	sender
+	sender gateway.Sender
+	user   string
 	action string
 	class  route.Audit
 	result result
@@ -98,12 +100,12 @@ func (l *Log) record(e entry, details func(*recordBuilder)) {
 	}
 	r := l.begin(e.action, size)
 	r.verbatim("result", string(e.result))
-	r.verbatim("addr", e.addr)
-	r.verbatim("via", e.via)
+	r.verbatim("addr", e.sender.Addr)
+	r.verbatim("via", e.sender.Via)
 	r.text("user", e.user)
-	r.text("cert", e.cert)
-	r.verbatim("cert_serial", e.serial)
-	r.text("cert_authority", e.authority)
+	r.text("cert", e.sender.Cert)
+	r.verbatim("cert_serial", e.sender.Serial)
+	r.text("cert_authority", e.sender.Authority)
 	r.text("error", e.err)
 	details(r)
 	l.add(r, queue)

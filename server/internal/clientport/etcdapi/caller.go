@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/server/internal/clientport/gateway"
 	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
@@ -261,7 +262,7 @@ func (s *Server) OnBehalf(ctx context.Context) context.Context {
 	if name := s.certificateUser(ctx, md); name != "" && len(tokenOf(md)) == 0 {
 		out.Set(delegatedUserKey, s.secret, name)
 	}
-	return forwardHost(metadata.NewOutgoingContext(ctx, out)) // etcd's client shares a watch stream among equal metadata
+	return gateway.Forward(metadata.NewOutgoingContext(ctx, out)) // etcd's client shares a watch stream among equal metadata
 }
 
 func (s *Server) delegatedUser(md metadata.MD) (name string, ok bool) {

@@ -5,19 +5,18 @@ import (
 	"errors"
 	"io"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/tap"
 
 	"github.com/musterhq/muster/server/internal/clientport/budget"
+	"github.com/musterhq/muster/server/internal/clientport/gateway"
 	"github.com/musterhq/muster/server/internal/service/top"
 )
 
@@ -40,20 +39,23 @@ func (s *Server) CountUnknownMethods(exists func(method string) bool) grpc.Serve
 // counted wraps the context of a gRPC call or HTTP request, and collects data for the per-client statistics.
 type counted struct {
 	context.Context //nolint:containedctx // it is a context itself
+	gateway.Origin
 
-	host, method string
-	start        time.Time
-	call         *call         // set when the handler of a unary call has run
-	hashTime     time.Duration // spent on passwords
-	forwarded    atomic.Bool   // the handler has made a gRPC call to this server
+	method   string
+	start    time.Time
+	call     *call         // set when the handler of a unary call has run
+	hashTime time.Duration // spent on passwords
 }
 
 type countedKey struct{}
 
 // Value implements context.Context.
 func (c *counted) Value(key any) any {
-	if key == (countedKey{}) {
+	switch key.(type) {
+	case countedKey:
 		return c
+	case gateway.OriginKey:
+		return &c.Origin
 	}
 	return c.Context.Value(key)
 }
@@ -68,12 +70,12 @@ func countedOf(ctx context.Context) *counted {
 
 func (s *Server) newCounted(ctx context.Context, fullMethod string) *counted {
 	method := fullMethod[strings.LastIndexByte(fullMethod, '/')+1:]
-	return &counted{Context: ctx, host: s.hostOf(ctx), method: method, start: time.Now()}
+	return &counted{Context: ctx, Host: s.hostOf(ctx), method: method, start: time.Now()}
 }
 
 // entry returns a statistics entry that identifies the call's client, with all counters at zero.
 func (c *counted) entry(user string) top.Entry {
-	return top.Entry{Client: top.Client{User: user, Host: c.host}, Action: top.Action{Method: c.method}}
+	return top.Entry{Client: top.Client{User: user, Host: c.Host}, Action: top.Action{Method: c.method}}
 }
 
 // clientConn is implemented by the local address of each connection to the client port.
@@ -82,9 +84,6 @@ type clientConn interface {
 	RemoteHost() string
 }
 
-// hostKey is the gRPC metadata key that carries the original client's host when this process calls its own server.
-const hostKey = "muster-host-bin"
-
 // hostOf returns the host of the client that sent the current request.
 func (s *Server) hostOf(ctx context.Context) string {
 	if p, ok := peer.FromContext(ctx); ok {
@@ -92,8 +91,8 @@ func (s *Server) hostOf(ctx context.Context) string {
 			return conn.RemoteHost()
 		}
 	}
-	if hosts := metadata.ValueFromIncomingContext(ctx, hostKey); len(hosts) > 0 {
-		return hosts[len(hosts)-1] // earlier values may be from the headers of an HTTP client
+	if o := gateway.ReceivedOrigin(ctx); o != nil {
+		return o.Host
 	}
 	return s.client(ctx).Host()
 }
@@ -163,7 +162,7 @@ func addError(e *top.Entry, err error) {
 func (s *Server) CountStream(srv any, inner grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	c := s.newCounted(inner.Context(), info.FullMethod)
 	stream := &countedStream{ServerStream: inner, server: s, counted: c, user: s.User(c), many: info.IsClientStream}
-	defer s.recorder.Hold(top.Client{User: stream.user, Host: c.host}, top.Action{Method: c.method}, top.Streams).Release()
+	defer s.recorder.Hold(top.Client{User: stream.user, Host: c.Host}, top.Action{Method: c.method}, top.Streams).Release()
 	stream.record(func(e *top.Entry) { e.Amounts[top.Calls] = 1 })
 	err := next(srv, stream)
 	stream.record(func(e *top.Entry) {

@@ -2,13 +2,9 @@ package etcdapi
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"net/http"
 	"time"
-
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/server/internal/clientport/route"
 	"github.com/musterhq/muster/server/internal/service/top"
@@ -18,9 +14,9 @@ import (
 // only as that call. r must come from [route.With].
 func (s *Server) CountHTTP(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 	req, asCall := route.RequestOf(r.Context()), s.HTTPContext(r)
-	c := &counted{Context: r.Context(), host: s.hostOf(asCall), method: cmp.Or(req.Pattern, "HTTP"), start: time.Now()}
+	c := &counted{Context: r.Context(), Host: s.hostOf(asCall), method: cmp.Or(req.Pattern, "HTTP"), start: time.Now()}
 	resp := &route.StatusWriter{ResponseWriter: w}
-	if next(resp, r.WithContext(c)); c.forwarded.Load() {
+	if next(resp, r.WithContext(c)); c.Forwarded() {
 		return
 	}
 	e := c.entry(req.User)
@@ -46,30 +42,4 @@ func (s *Server) CountHTTP(w http.ResponseWriter, r *http.Request, next http.Han
 		e.Amounts[top.ReadTime] = max(e.Amounts[top.ReadTime], float64(c.hashTime))
 	}
 	s.recorder.Record(&e, 0)
-}
-
-// CountingDialOptions returns the options for the connection on which handlers call their own server. They attribute
-// such calls to the original client in the per-client statistics.
-func CountingDialOptions() []grpc.DialOption {
-	unary := func(ctx context.Context, method string, req, resp any,
-		conn *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption,
-	) error {
-		return next(forwardHost(ctx), method, req, resp, conn, opts...)
-	}
-	stream := func(ctx context.Context, desc *grpc.StreamDesc,
-		conn *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption,
-	) (grpc.ClientStream, error) {
-		return next(forwardHost(ctx), desc, conn, method, opts...)
-	}
-	return []grpc.DialOption{grpc.WithChainUnaryInterceptor(unary), grpc.WithChainStreamInterceptor(stream)}
-}
-
-// forwardHost adds the client's host to the outgoing gRPC metadata in ctx.
-func forwardHost(ctx context.Context) context.Context {
-	c := countedOf(ctx)
-	if c.host == "" {
-		return ctx
-	}
-	c.forwarded.Store(true)
-	return metadata.AppendToOutgoingContext(ctx, hostKey, c.host)
 }

@@ -13,8 +13,8 @@ import (
 )
 
 // InProcess is a connection in memory to the gRPC server of the same process.
-// Requests on it pass the same interceptors as those of clients, but carry no
-// certificate.
+// Requests on it pass the same interceptors as those of clients. They carry no
+// certificate, but the [Origin] of their context.
 type InProcess struct {
 	Listener *listener.MemoryListener // for the gRPC server to serve
 	Conn     *grpc.ClientConn
@@ -30,29 +30,42 @@ const (
 	connWindow   = 16 << 20
 )
 
-// NewInProcess opens an in-process gRPC connection. opts are used in addition to the built-in dial options.
-func NewInProcess(opts ...grpc.DialOption) *InProcess {
+// NewInProcess opens an in-process gRPC connection.
+func NewInProcess() *InProcess {
 	p := &InProcess{Listener: listener.ListenInMemory(bufferBytes)}
 	var err error
-	p.Conn, err = grpc.NewClient("passthrough:///in-process", append(opts,
+	p.Conn, err = grpc.NewClient("passthrough:///in-process",
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return p.Listener.Dial(ctx) }),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithUnaryInterceptor(p.count),
+		grpc.WithUnaryInterceptor(p.unary),
+		grpc.WithStreamInterceptor(p.stream),
 		grpc.WithStaticStreamWindowSize(streamWindow),
 		grpc.WithStaticConnWindowSize(connWindow),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32)),
-	)...)
+	)
 	if err != nil {
 		panic(err) // the options contradict each other
 	}
 	return p
 }
 
-func (p *InProcess) count(ctx context.Context, method string, req, reply any,
+func (p *InProcess) unary(ctx context.Context, method string, req, reply any,
 	conn *grpc.ClientConn, call grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	p.calls.Add(1)
 	defer p.calls.Add(-1)
-	return call(ctx, method, req, reply, conn, opts...)
+	origin := OriginOf(ctx)
+	origin.forwarded.Store(true)
+	err := call(Forward(ctx), method, req, reply, conn, opts...)
+	if err != nil {
+		origin.lastErr.Store(new(err))
+	}
+	return err
+}
+
+func (*InProcess) stream(ctx context.Context, desc *grpc.StreamDesc,
+	conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	OriginOf(ctx).forwarded.Store(true)
+	return open(Forward(ctx), desc, conn, method, opts...)
 }
 
 // Busy reports whether a unary call is in flight.
