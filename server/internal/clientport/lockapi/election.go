@@ -13,14 +13,9 @@ import (
 // errNoLeaderKey has the same text as in etcd.
 var errNoLeaderKey = errors.New(`"leader" field must be provided`)
 
-type electionService struct {
-	v3electionpb.UnsafeElectionServer
-	*Server
-}
-
 // Campaign implements etcd's Election.Campaign. It returns when the caller has
 // become the leader. The caller leads as long as the returned key exists.
-func (s *electionService) Campaign(ctx context.Context, r *v3electionpb.CampaignRequest) (*v3electionpb.CampaignResponse, error) {
+func (s *Server) Campaign(ctx context.Context, r *v3electionpb.CampaignRequest) (*v3electionpb.CampaignResponse, error) {
 	ctx = s.onBehalf(ctx)
 	session, done, err := s.waitingSession(ctx, r.GetLease())
 	defer done()
@@ -37,7 +32,7 @@ func (s *electionService) Campaign(ctx context.Context, r *v3electionpb.Campaign
 }
 
 // Proclaim implements etcd's Election.Proclaim: the leader changes its value.
-func (s *electionService) Proclaim(ctx context.Context, r *v3electionpb.ProclaimRequest) (*v3electionpb.ProclaimResponse, error) {
+func (s *Server) Proclaim(ctx context.Context, r *v3electionpb.ProclaimRequest) (*v3electionpb.ProclaimResponse, error) {
 	ctx = s.onBehalf(ctx)
 	e, err := s.resume(ctx, r.GetLeader())
 	if err != nil {
@@ -49,7 +44,7 @@ func (s *electionService) Proclaim(ctx context.Context, r *v3electionpb.Proclaim
 	return &v3electionpb.ProclaimResponse{Header: e.Header()}, nil
 }
 
-func (s *electionService) Resign(ctx context.Context, r *v3electionpb.ResignRequest) (*v3electionpb.ResignResponse, error) {
+func (s *Server) Resign(ctx context.Context, r *v3electionpb.ResignRequest) (*v3electionpb.ResignResponse, error) {
 	ctx = s.onBehalf(ctx)
 	e, err := s.resume(ctx, r.GetLeader())
 	if err != nil {
@@ -63,7 +58,7 @@ func (s *electionService) Resign(ctx context.Context, r *v3electionpb.ResignRequ
 
 // resume rebuilds the Election that returned the given leader key, so that the leader can
 // proclaim or resign.
-func (s *electionService) resume(ctx context.Context, leader *v3electionpb.LeaderKey) (*concurrency.Election, error) {
+func (s *Server) resume(ctx context.Context, leader *v3electionpb.LeaderKey) (*concurrency.Election, error) {
 	if leader == nil {
 		return nil, errNoLeaderKey
 	}
@@ -74,7 +69,7 @@ func (s *electionService) resume(ctx context.Context, leader *v3electionpb.Leade
 	return concurrency.ResumeElection(session, string(leader.GetName()), string(leader.GetKey()), leader.GetRev()), nil
 }
 
-func (s *electionService) Leader(ctx context.Context, r *v3electionpb.LeaderRequest) (*v3electionpb.LeaderResponse, error) {
+func (s *Server) Leader(ctx context.Context, r *v3electionpb.LeaderRequest) (*v3electionpb.LeaderResponse, error) {
 	ctx = s.onBehalf(ctx)
 	session, err := newSession(ctx, s.client, noLease)
 	if err != nil {
@@ -89,7 +84,7 @@ func (s *electionService) Leader(ctx context.Context, r *v3electionpb.LeaderRequ
 
 // Observe implements etcd's Election.Observe. It sends the current leader and
 // each later one until the caller ends the stream.
-func (s *electionService) Observe(r *v3electionpb.LeaderRequest, out grpc.ServerStreamingServer[v3electionpb.LeaderResponse]) error {
+func (s *Server) Observe(r *v3electionpb.LeaderRequest, out grpc.ServerStreamingServer[v3electionpb.LeaderResponse]) error {
 	ctx := s.onBehalf(out.Context())
 	session, err := newSession(ctx, s.client, noLease)
 	if err != nil {

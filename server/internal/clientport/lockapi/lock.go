@@ -7,14 +7,9 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 )
 
-type lockService struct {
-	v3lockpb.UnsafeLockServer
-	*Server
-}
-
 // Lock implements etcd's Lock.Lock. It returns when the caller holds the lock.
 // The caller holds it as long as the returned key exists.
-func (s *lockService) Lock(ctx context.Context, r *v3lockpb.LockRequest) (*v3lockpb.LockResponse, error) {
+func (s *Server) Lock(ctx context.Context, r *v3lockpb.LockRequest) (*v3lockpb.LockResponse, error) {
 	ctx = s.onBehalf(ctx)
 	session, done, err := s.waitingSession(ctx, r.GetLease())
 	defer done()
@@ -30,7 +25,7 @@ func (s *lockService) Lock(ctx context.Context, r *v3lockpb.LockRequest) (*v3loc
 
 // Unlock implements etcd's Lock.Unlock. It is not an error if the lock is not
 // held.
-func (s *lockService) Unlock(ctx context.Context, r *v3lockpb.UnlockRequest) (*v3lockpb.UnlockResponse, error) {
+func (s *Server) Unlock(ctx context.Context, r *v3lockpb.UnlockRequest) (*v3lockpb.UnlockResponse, error) {
 	resp, err := s.client.Delete(s.onBehalf(ctx), string(r.GetKey()))
 	if err != nil {
 		return nil, err

@@ -15,6 +15,9 @@ import (
 
 // Server implements etcd's Lock and Election services. Its methods are safe for concurrent use.
 type Server struct {
+	v3lockpb.UnsafeLockServer
+	v3electionpb.UnsafeElectionServer
+
 	client   *clientv3.Client
 	onBehalf func(context.Context) context.Context
 }
@@ -42,8 +45,8 @@ func (withoutRenewals) KeepAlive(context.Context, clientv3.LeaseID) (<-chan *cli
 
 // Register adds the services to a gRPC server.
 func (s *Server) Register(r grpc.ServiceRegistrar) {
-	v3lockpb.RegisterLockServer(r, &lockService{Server: s})
-	v3electionpb.RegisterElectionServer(r, &electionService{Server: s})
+	v3lockpb.RegisterLockServer(r, s)
+	v3electionpb.RegisterElectionServer(r, s)
 }
 
 // Close ends all requests in flight. It may be called more than once.
