@@ -2,6 +2,7 @@ package listener
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"net"
 	"os"
@@ -20,8 +21,8 @@ func (c *memoryConn) Write(b []byte) (int, error) { return c.out.write(b) }
 
 // Close implements net.Conn. The other end can still read what was written.
 func (c *memoryConn) Close() error {
-	c.in.close(&c.in.reader)
-	c.out.close(&c.out.writer)
+	c.in.update(func() { c.in.reader.closed = true })
+	c.out.update(func() { c.out.writer.closed = true })
 	return nil
 }
 
@@ -33,20 +34,18 @@ func (*memoryConn) RemoteAddr() net.Addr { return addr{} }
 
 // SetDeadline implements net.Conn.
 func (c *memoryConn) SetDeadline(t time.Time) error {
-	c.in.setDeadline(&c.in.reader, t)
-	c.out.setDeadline(&c.out.writer, t)
-	return nil
+	return errors.Join(c.SetReadDeadline(t), c.SetWriteDeadline(t))
 }
 
 // SetReadDeadline implements net.Conn.
 func (c *memoryConn) SetReadDeadline(t time.Time) error {
-	c.in.setDeadline(&c.in.reader, t)
+	c.in.update(func() { c.in.reader.deadline = t })
 	return nil
 }
 
 // SetWriteDeadline implements net.Conn.
 func (c *memoryConn) SetWriteDeadline(t time.Time) error {
-	c.out.setDeadline(&c.out.writer, t)
+	c.out.update(func() { c.out.writer.deadline = t })
 	return nil
 }
 
@@ -63,17 +62,10 @@ type pipe struct {
 // end is the state of the reader or the writer of a pipe.
 type end struct {
 	closed   bool
-	deadline time.Time   // zero: none
-	timer    *time.Timer // wakes the blocked calls at the deadline
+	deadline time.Time // zero: none
 }
 
 func (e *end) expired() bool { return !e.deadline.IsZero() && time.Until(e.deadline) <= 0 }
-
-func (e *end) stopTimer() {
-	if e.timer != nil {
-		e.timer.Stop()
-	}
-}
 
 func newPipe(limit int) *pipe {
 	p := &pipe{limit: limit}
@@ -96,7 +88,7 @@ func (p *pipe) read(b []byte) (int, error) {
 		case p.writer.closed:
 			return 0, io.EOF
 		}
-		p.changed.Wait()
+		p.wait(p.reader.deadline)
 	}
 }
 
@@ -120,28 +112,22 @@ func (p *pipe) write(b []byte) (n int, err error) {
 		if n == len(b) {
 			return n, nil
 		}
-		p.changed.Wait()
+		p.wait(p.writer.deadline)
 	}
 }
 
-func (p *pipe) close(e *end) {
+// wait blocks until p changes or the deadline passes. The caller holds p.mu.
+func (p *pipe) wait(deadline time.Time) {
+	if !deadline.IsZero() {
+		defer time.AfterFunc(time.Until(deadline), func() { p.update(func() {}) }).Stop()
+	}
+	p.changed.Wait()
+}
+
+// update calls change with p.mu held, and wakes the blocked calls.
+func (p *pipe) update(change func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	e.closed = true
-	e.stopTimer()
+	change()
 	p.changed.Broadcast()
-}
-
-func (p *pipe) setDeadline(e *end, t time.Time) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	e.stopTimer()
-	e.deadline = t
-	if !t.IsZero() && !e.closed {
-		e.timer = time.AfterFunc(time.Until(t), func() {
-			p.mu.Lock()
-			defer p.mu.Unlock()
-			p.changed.Broadcast()
-		})
-	}
 }
