@@ -9,13 +9,16 @@ import (
 	"time"
 
 	"golang.org/x/net/http2"
+
+	"github.com/musterhq/muster/internal/descriptors"
 )
 
 // conn is a connection whose first bytes have been read to detect the protocol. Read
 // returns them again. Only one goroutine at a time may read.
 type conn struct {
 	net.Conn
-	addr, host string // of the client
+	addr, host string            // of the client
+	slot       *descriptors.Slot // nil if the connection uses no file descriptor
 	opened     time.Time
 	head       []byte // read already, and to be returned next
 	bytes      *ByteCounts

@@ -24,7 +24,7 @@ func slotOf(c net.Conn) *descriptors.Slot {
 		case *descriptors.Conn:
 			return outer.Slot
 		case *conn:
-			c = outer.Conn
+			return outer.slot
 		case *tls.Conn:
 			c = outer.NetConn()
 		case *offeringConn:
@@ -50,7 +50,8 @@ func connOfCall(ctx context.Context) *conn {
 // TrackUnary is the interceptor that marks a connection as in use while it has a unary call in flight.
 func TrackUnary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	if c := connOfCall(ctx); c != nil {
-		defer c.endCall(c.beginCall())
+		c.beginCall()
+		defer c.endCall()
 	}
 	return next(ctx, req)
 }
@@ -61,27 +62,25 @@ func TrackStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, nex
 	switch c := connOfCall(ss.Context()); {
 	case c == nil:
 	case info.FullMethod == "/etcdserverpb.Maintenance/Snapshot", info.FullMethod == "/etcdserverpb.KV/RangeStream":
-		defer c.endCall(c.beginCall())
+		c.beginCall()
+		defer c.endCall()
 	default:
-		slot := slotOf(c)
-		if err := slot.BeginStream(); err != nil {
+		if err := c.slot.BeginStream(); err != nil {
 			return status.Error(codes.Unavailable, err.Error())
 		}
-		defer slot.EndStream()
+		defer c.slot.EndStream()
 	}
 	return next(srv, ss)
 }
 
-// beginCall marks c as in use by a call that ends by itself. Pass the result to endCall.
-func (c *conn) beginCall() *descriptors.Slot {
+// beginCall marks c as in use by a call that ends by itself, until endCall is called.
+func (c *conn) beginCall() {
 	c.callsBegun.Add(1)
-	slot := slotOf(c)
-	slot.BeginRequest()
-	return slot
+	c.slot.BeginRequest()
 }
 
-func (c *conn) endCall(slot *descriptors.Slot) {
-	slot.EndRequest()
+func (c *conn) endCall() {
+	c.slot.EndRequest()
 	c.callsEnded.Add(1)
 }
 
@@ -96,13 +95,17 @@ func WithSlot(ctx context.Context, c net.Conn) context.Context {
 func TrackRequests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		slot, _ := r.Context().Value(slotKey{}).(*descriptors.Slot)
-		end, err := begin(slot, isEndless(r))
-		if err != nil {
-			w.Header().Set("Connection", "close")
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-			return
+		if isEndless(r) {
+			if err := slot.BeginStream(); err != nil {
+				w.Header().Set("Connection", "close")
+				http.Error(w, err.Error(), http.StatusServiceUnavailable)
+				return
+			}
+			defer slot.EndStream()
+		} else {
+			slot.BeginRequest()
+			defer slot.EndRequest()
 		}
-		defer end()
 		next.ServeHTTP(w, r)
 	})
 }
@@ -116,13 +119,4 @@ func isEndless(r *http.Request) bool {
 	renews := path == "lease/keepalive" && r.ContentLength < 0 // the client sends a request for each renewal
 	webSocket := strings.EqualFold(r.Header.Get("Upgrade"), "websocket")
 	return ok && (path == "watch" || path == "election/observe" || renews || webSocket)
-}
-
-// begin marks a connection's file descriptor slot as in use until end is called.
-func begin(slot *descriptors.Slot, endless bool) (end func(), err error) {
-	if endless {
-		return slot.EndStream, slot.BeginStream()
-	}
-	slot.BeginRequest()
-	return slot.EndRequest, nil
 }

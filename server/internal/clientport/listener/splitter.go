@@ -155,7 +155,7 @@ func (s *Splitter) identify(c net.Conn) (out *conn, to *Queue, err error) {
 		return nil, nil, err
 	}
 	s.errors.check(c, read)
-	out = &conn{Conn: c, opened: time.Now(), head: read, bytes: s.cfg.HTTPBytes, maxWrite: httpWrite}
+	out = &conn{Conn: c, slot: slotOf(c), opened: time.Now(), head: read, bytes: s.cfg.HTTPBytes, maxWrite: httpWrite}
 	out.closed, out.setClosed = context.WithCancel(context.Background())
 	out.addr, out.host = c.RemoteAddr().String(), hostOf(c.RemoteAddr())
 	if s.cfg.Connected != nil { // now, because an idle gRPC client sends no request for a long time
