@@ -21,7 +21,6 @@ import (
 // compacts only if the cluster was created with such a setting; see [NoteInitialRetention].
 func CompactionService(m *service.Member, period time.Duration, revisions int64, initial bool) service.Service {
 	c := &compactor{period: period, revisions: revisions, node: m.Node, store: m.Store, timeout: m.RequestTimeout, log: m.Log}
-	c.avoidWrites = func() bool { return m.Node.Status().AvoidWrites }
 	var s service.Service
 	if period != 0 || revisions != 0 {
 		s = c.service()
@@ -67,8 +66,6 @@ type compactor struct {
 	}
 	timeout time.Duration // of one proposal
 	log     *slog.Logger
-
-	avoidWrites func() bool // may be nil; see cluster.Status.AvoidWrites
 
 	interval time.Duration // between two samples of the revision
 	cycle    time.Duration // between two compactions
@@ -145,7 +142,7 @@ func (c *compactor) compact(ctx context.Context, rev int64) bool {
 		c.paused = true
 		return false
 	}
-	if c.avoidWrites != nil && c.avoidWrites() {
+	if c.node.Status().AvoidWrites {
 		return false
 	}
 	cmd, err := kv.Encode(&pb.CompactionRequest{Revision: rev})

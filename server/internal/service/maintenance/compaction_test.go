@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/kv/migrationstate"
 	"github.com/musterhq/muster/server/internal/service"
@@ -50,6 +51,8 @@ func (k *keyspace) Migration() *migrationstate.Record {
 	defer k.mu.Unlock()
 	return &migrationstate.Record{Control: migrationstate.Control{Phase: k.migration}}
 }
+
+func (*keyspace) Status() *cluster.Status { return new(cluster.Status) }
 
 func (k *keyspace) Propose(_ context.Context, cmd []byte) (statemachine.Result, error) {
 	k.mu.Lock()
