@@ -34,7 +34,7 @@ const (
 // may be called concurrently.
 type Lessor struct {
 	clock              func() time.Time
-	wallClock          func() time.Time
+	wallClock          func() time.Time // also advances while the machine sleeps
 	checkpointInterval time.Duration
 	grace              time.Duration
 	maxAge             time.Duration
@@ -77,7 +77,6 @@ type lease struct {
 // Options configures a Lessor. Zero values are the defaults.
 type Options struct {
 	Clock              func() time.Time // monotonic; default time.Now
-	WallClock          func() time.Time // also advances while the machine sleeps; default: the wall clock of Clock
 	CheckpointInterval time.Duration    // default DefaultCheckpointInterval
 	Grace              time.Duration    // the same on all members; default DefaultGrace
 	MaxAge             time.Duration    // of a confirmation; at most three quarters of Grace; default DefaultMaxAge
@@ -86,7 +85,7 @@ type Options struct {
 // New returns a Lessor that has no leases.
 func New(o Options) *Lessor {
 	l := &Lessor{
-		clock: o.Clock, wallClock: o.WallClock,
+		clock: o.Clock,
 		grace: cmp.Or(o.Grace, DefaultGrace), maxAge: cmp.Or(o.MaxAge, DefaultMaxAge),
 		checkpointInterval: cmp.Or(o.CheckpointInterval, DefaultCheckpointInterval),
 		expiring:           queue{which: 0}, aging: queue{which: 1},
@@ -95,9 +94,7 @@ func New(o Options) *Lessor {
 	if l.clock == nil {
 		l.clock = time.Now
 	}
-	if l.wallClock == nil {
-		l.wallClock = func() time.Time { return l.clock().Round(0) }
-	}
+	l.wallClock = func() time.Time { return l.clock().Round(0) }
 	return l
 }
 
