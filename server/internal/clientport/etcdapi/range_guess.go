@@ -79,9 +79,6 @@ func (s *Server) readInSpareMemory(ctx context.Context, r *pb.RangeRequest, n in
 }
 
 // memoryOf returns the bytes that the keys of a response take. resp may be nil.
-func memoryOf(resp *pb.RangeResponse) (n int64) {
-	for _, kv := range resp.GetKvs() {
-		n += int64(keyrange.KeyBytes + len(kv.Key) + len(kv.Value))
-	}
-	return n
+func memoryOf(resp *pb.RangeResponse) int64 {
+	return int64(len(resp.GetKvs())*keyrange.KeyBytes + keyValueBytes(resp.GetKvs()...))
 }

@@ -51,7 +51,7 @@ func rangeWriteOf(user string, req any) (w RangeWrite, ok bool) {
 		return w, false
 	}
 	eachOperation(req, func(op any) {
-		if r, isRange := op.(keyRange); isRange && !ok && len(r.GetRangeEnd()) > 0 {
+		if r, _ := op.(keyRange); !ok && isRange(op) {
 			w.Prefix, ok = string(prefixOf(r.GetKey(), r.GetRangeEnd())), true
 		}
 	})

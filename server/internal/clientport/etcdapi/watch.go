@@ -96,7 +96,6 @@ type watchStream struct {
 type watch struct {
 	id       mem.Buffer // the encoded field of the responses
 	key, end []byte     // as in the request
-	prefix   []byte     // of its keys, for the log
 	wanted   int64      // bytes that were last requested for its next revision, or 0
 	reached  int64      // the revision of its last event, or the one before its start
 	held     *top.Holding

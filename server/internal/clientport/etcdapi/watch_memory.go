@@ -114,7 +114,7 @@ func (ws *watchStream) poll(ctx context.Context) (b *kv.WatchBatch, held *budget
 		}
 		w := ws.watches[b.IDs[0]]
 		if held != nil || b.Needs > 0 {
-			m.account.SetPrefix(string(w.prefix))
+			m.account.SetPrefix(string(prefixOf(w.key, w.end)))
 		}
 		if b.Needs == 0 {
 			w.wanted = 0
