@@ -214,7 +214,7 @@ func TestAuditOverHTTP(t *testing.T) {
 		put := `{"key":"aw==","value":"` + b64(auditSecret) + `"}`
 
 		var forged []string
-		for _, v := range []string{"guess", "elsewhere", "json", "elsewhere", "CN=other", "1", "CN=issuer"} {
+		for _, v := range []string{"guess", "elsewhere", "call", "json", "elsewhere", "CN=other", "1", "CN=issuer"} {
 			forged = append(forged, "muster-origin-bin", v)
 		}
 		pb.NewKVClient(a.dial()).Put(metadata.AppendToOutgoingContext(patient(t), forged...), &pb.PutRequest{Key: []byte("k")})

@@ -22,7 +22,7 @@ var contextKeys = map[string]string{
 	"server":                              "tlsState",
 	"server/internal/clientport/audit":    "callKey",
 	"server/internal/clientport/etcdapi":  "callKey countedKey refusalKey",
-	"server/internal/clientport/gateway":  "OriginKey callContextKey",
+	"server/internal/clientport/gateway":  "OriginKey",
 	"server/internal/clientport/listener": "slotKey",
 	"server/internal/clientport/route":    "requestKey",
 

@@ -12,7 +12,6 @@ import (
 	"regexp"
 	"slices"
 
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/server/internal/clientport/budget"
@@ -23,7 +22,6 @@ import (
 // The gRPC server hands each large response directly to the Call, and sends an empty placeholder through gRPC. If the
 // response itself went through gRPC, it would be in memory four times: encoded, received, decoded and as JSON.
 type Call struct {
-	id     string
 	client budget.Client
 	tls    *tls.ConnectionState
 	ended  context.Context //nolint:containedctx // ends when nothing more is written
@@ -36,16 +34,13 @@ type largeMessage struct {
 	stop        func() bool // ends the wait for the end of the call
 }
 
-// callKey is the gRPC metadata key for a [Call]'s ID. The ID is random, so that no client can guess another's.
-const callKey = "muster-gateway-call"
-
 // Call returns the JSON gateway request on whose behalf a gRPC handler runs, or nil.
 func (g *Gateway) Call(ctx context.Context) *Call {
-	ids := metadata.ValueFromIncomingContext(ctx, callKey)
-	if len(ids) == 0 {
+	o := ReceivedOrigin(ctx)
+	if o == nil {
 		return nil
 	}
-	found, _ := g.calls.Load(ids[len(ids)-1]) // earlier values are from the client's headers
+	found, _ := g.calls.Load(o.callID)
 	c, _ := found.(*Call)
 	return c
 }
@@ -53,7 +48,8 @@ func (g *Gateway) Call(ctx context.Context) *Call {
 // IsRelayed reports whether a gRPC handler's context belongs to a call from the JSON gateway. Unlike [Gateway.Call], it
 // still works after the HTTP request has ended.
 func IsRelayed(ctx context.Context) bool {
-	return len(metadata.ValueFromIncomingContext(ctx, callKey)) > 0
+	o := ReceivedOrigin(ctx)
+	return o != nil && o.callID != ""
 }
 
 // TLS returns the state of the HTTP request's connection, or nil if that is plain text.
@@ -76,19 +72,19 @@ func (c *Call) Deliver(ctx context.Context, m proto.Message, r *budget.Reservati
 	}
 }
 
-type callContextKey struct{}
-
 // serveJSON passes a request on to the gRPC server, and writes the responses.
 func (g *Gateway) serveJSON(w http.ResponseWriter, r *http.Request) {
 	ended, end := context.WithCancel(context.Background())
 	defer end()
-	c := &Call{id: rand.Text(), client: budget.HTTPClient(r), tls: r.TLS, ended: ended, large: make(chan largeMessage, 1)}
-	g.calls.Store(c.id, c)
-	defer g.calls.Delete(c.id)
+	c := &Call{client: budget.HTTPClient(r), tls: r.TLS, ended: ended, large: make(chan largeMessage, 1)}
+	origin := OriginOf(r.Context())
+	origin.callID = rand.Text()
+	g.calls.Store(origin.callID, c)
+	defer g.calls.Delete(origin.callID)
 	_, webSocket := w.(*messageWriter)
 	out := &callWriter{ResponseWriter: w, call: c, http1: r.ProtoMajor == 1 && !webSocket}
 	out.conn, _ = r.Context().Value(http.LocalAddrContextKey).(observable)
-	ctx, cancel := context.WithCancelCause(context.WithValue(r.Context(), callContextKey{}, c))
+	ctx, cancel := context.WithCancelCause(context.WithValue(r.Context(), OriginKey{}, origin))
 	defer cancel(nil)
 	r = r.WithContext(ctx)
 	body := &largeBody{ReadCloser: r.Body, request: r, slots: g.decoders, intake: g.intake, stream: IsStream(r.URL.Path), cancel: cancel}
@@ -108,11 +104,6 @@ func (g *Gateway) serveJSON(w http.ResponseWriter, r *http.Request) {
 // zeroTimeout matches a Grpc-Timeout header of zero. etcd ignores such a header, but grpc-gateway would treat the
 // request as timed out.
 var zeroTimeout = regexp.MustCompile(`^0+[HMSmun]$`)
-
-// callMetadata returns the gRPC metadata by which the server finds the [Call] of an HTTP request.
-func callMetadata(ctx context.Context, _ *http.Request) metadata.MD {
-	return metadata.Pairs(callKey, ctx.Value(callContextKey{}).(*Call).id)
-}
 
 // callWriter writes the HTTP response of a [Call]. It replaces each empty placeholder message from the gRPC server by
 // the large message that was passed to [Call.Deliver].

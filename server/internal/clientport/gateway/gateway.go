@@ -53,7 +53,6 @@ func New(conn *grpc.ClientConn, limits Limits, intake *budget.Intake) *Gateway {
 		runtime.WithErrorHandler(writeError),
 		runtime.WithStreamErrorHandler(streamError),
 		runtime.WithLegacyHeaderMatching(), // as in etcd, a Grpc-Metadata-* header becomes gRPC metadata
-		runtime.WithMetadata(callMetadata),
 		runtime.WithForwardResponseOption(beforeMessage),
 	)
 	for _, register := range []func(context.Context, *runtime.ServeMux, *grpc.ClientConn) error{

@@ -10,13 +10,14 @@ import (
 )
 
 // Origin describes the client of an HTTP request or a gRPC call. If the handler makes calls on an [InProcess]
-// connection, they carry the Origin, so that the per-client statistics and the audit log name that client.
+// connection, they carry the Origin, so that the server attributes them to that client.
 type Origin struct {
 	Host   string
 	Sender Sender // zero unless the audit log records the in-process calls in place of the client's request
 	// ReadKeys is set once the audit log has been told that the console has read keys for the request.
 	ReadKeys bool
 
+	callID    string // the key of a [Call] in Gateway.calls; empty unless the request is to the gateway
 	forwarded atomic.Bool
 	lastErr   atomic.Pointer[error]
 }
@@ -65,16 +66,17 @@ func Forward(ctx context.Context) context.Context {
 	}
 	const k = originField
 	s := &o.Sender
-	return metadata.AppendToOutgoingContext(ctx, k, secret, k, o.Host, k, s.Via, k, s.Addr, k, s.Cert, k, s.Serial, k, s.Authority)
+	return metadata.AppendToOutgoingContext(ctx, k, secret, k, o.Host, k, o.callID,
+		k, s.Via, k, s.Addr, k, s.Cert, k, s.Serial, k, s.Authority)
 }
 
 // ReceivedOrigin returns the Origin that an incoming gRPC call carries, or nil if the call is not from [Forward].
 func ReceivedOrigin(ctx context.Context) *Origin {
-	const n = 7
+	const n = 8
 	v := metadata.ValueFromIncomingContext(ctx, originField)
 	v = v[max(len(v)-n, 0):] // earlier values may be from the headers of an HTTP client
 	if len(v) < n || subtle.ConstantTimeCompare([]byte(v[0]), []byte(secret)) != 1 {
 		return nil
 	}
-	return &Origin{Host: v[1], Sender: Sender{Via: v[2], Addr: v[3], Cert: v[4], Serial: v[5], Authority: v[6]}}
+	return &Origin{Host: v[1], callID: v[2], Sender: Sender{Via: v[3], Addr: v[4], Cert: v[5], Serial: v[6], Authority: v[7]}}
 }
