@@ -206,10 +206,8 @@ func (c *Config) enableTLS(
 		return cfg, err
 	}
 	for _, e := range slices.Concat(clients, metrics) {
-		if e.plainToo {
-			e.Listener = listener.WithOptionalTLS(e.Listener, config)
-		} else if e.tls {
-			e.Listener = listener.WithTLS(e.Listener, config)
+		if e.tls {
+			e.Listener = listener.WithTLS(e.Listener, e.plainToo, config)
 		}
 	}
 	return nil

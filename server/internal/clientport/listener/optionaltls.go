@@ -7,12 +7,6 @@ import (
 	"time"
 )
 
-// WithOptionalTLS is like [WithTLS], but also accepts clients that speak plain text. The
-// result must be passed to [Split].
-func WithOptionalTLS(l net.Listener, config func(*tls.ClientHelloInfo) (*tls.Config, error)) net.Listener {
-	return tlsListener{Listener: l, cfg: serverConfig(config), optional: true}
-}
-
 // optionalConn is a connection that may speak TLS or plain text.
 type optionalConn struct {
 	net.Conn

@@ -14,13 +14,10 @@ import (
 // WithTLS returns a listener whose connections speak TLS. The first Read of a
 // connection does the handshake. config returns the configuration for one handshake;
 // it fails if this server's own files can't be used.
-func WithTLS(l net.Listener, config func(*tls.ClientHelloInfo) (*tls.Config, error)) net.Listener {
-	return tlsListener{Listener: l, cfg: serverConfig(config)}
-}
-
-// serverConfig returns a configuration that calls config for each handshake.
-func serverConfig(config func(*tls.ClientHelloInfo) (*tls.Config, error)) *tls.Config {
-	return &tls.Config{
+//
+// If optional is set, the listener also accepts clients that speak plain text, and must be passed to [Split].
+func WithTLS(l net.Listener, optional bool, config func(*tls.ClientHelloInfo) (*tls.Config, error)) net.Listener {
+	cfg := &tls.Config{
 		MinVersion: tls.VersionTLS12,
 		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 			if c, ok := hello.Conn.(*offeringConn); ok {
@@ -33,6 +30,7 @@ func serverConfig(config func(*tls.ClientHelloInfo) (*tls.Config, error)) *tls.C
 			return c, nil
 		},
 	}
+	return tlsListener{l, cfg, optional}
 }
 
 type tlsListener struct {
