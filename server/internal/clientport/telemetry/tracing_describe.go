@@ -5,6 +5,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.opentelemetry.io/otel/attribute"
+
+	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
 // describe returns the name and the attributes of the span that etcd 3.7 creates for a
@@ -64,12 +66,11 @@ func describeTxn(r *pb.TxnRequest) []attribute.KeyValue {
 			firstType = "txn"
 		}
 	}
-	writes := func(op *pb.RequestOp) bool { return op.GetRequestRange() == nil }
 	return []attribute.KeyValue{
 		text("compare_first_key", compared), text("success_first_key", firstKey),
 		attribute.String("success_first_type", firstType), attribute.Int64("success_first_lease", firstLease),
 		attribute.Int("compare_len", len(r.GetCompare())), attribute.Int("success_len", len(r.GetSuccess())),
 		attribute.Int("failure_len", len(r.GetFailure())),
-		attribute.Bool("read_only", !slices.ContainsFunc(r.GetSuccess(), writes) && !slices.ContainsFunc(r.GetFailure(), writes)),
+		attribute.Bool("read_only", route.ReadOnly(r)),
 	}
 }
