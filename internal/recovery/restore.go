@@ -46,6 +46,7 @@ type Content struct {
 	Safeguards cluster.Safeguards
 	Term       uint64 // see [member.Restored]
 	Origin     replicated.Origin
+	Source     string // if not empty, it replaces Founder.Source
 }
 
 // check validates f for a restore to dir, and fills in the default name. Errors match ErrConfig.
@@ -177,7 +178,7 @@ func assemble(dir string, opt Founder, write func(dir string) (Content, error)) 
 			}
 		}
 		out.Index = snap.Index
-		if out.Backup, err = member.BackupID(snap, opt.Source, kept); err != nil {
+		if out.Backup, err = member.BackupID(snap, cmp.Or(c.Source, opt.Source), kept); err != nil {
 			return err
 		}
 		return d.SaveState(member.State{

@@ -56,7 +56,7 @@ func TestRestoreOfAnEarlierMomentBeginsAboveTheWholeSeries(t *testing.T) {
 	}
 }
 
-func TestRestoreStartsAgainIfItEndsEarlierThanPredicted(t *testing.T) {
+func TestRestoreThatEndsEarlierThanPredictedHasTheIDOfItsState(t *testing.T) {
 	to, s, at, want := archive.MispredictedSeries(t)
 	byTime := mustRestore(t, restore.Backups{Target: to, Series: s, At: at}, restore.Options{})
 	bySeq := mustRestore(t, restore.Backups{Target: to, Series: s, At: archive.Moment{Seq: want.Position.Seq}}, restore.Options{})

@@ -9,11 +9,11 @@ import (
 	"github.com/musterhq/muster/server/internal/backup/target"
 )
 
-// Predict returns the restore point at which [Extract] will probably end. A restore needs that point before it extracts
-// anything, because it derives the ID of the restored state from it.
+// Predict returns the restore point at which [Extract] will probably end. It writes nothing, so a restore calls it first,
+// to find out early if the point doesn't exist or a private key is missing.
 //
 // To be quick, Predict reads only the last two backup files. So it is wrong if an earlier file already has an entry
-// after the requested time, or turns out to be damaged. The restore then starts again.
+// after the requested time, or turns out to be damaged.
 func Predict(ctx context.Context, t target.Target, s *Series, at Moment, opt ReadOptions) (Point, error) {
 	x, err := prepare(ctx, t, s, at, opt)
 	for ; err == nil; err = x.choose(ctx) {

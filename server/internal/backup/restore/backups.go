@@ -3,7 +3,6 @@ package restore
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"path"
 	"path/filepath"
@@ -25,13 +24,10 @@ type Backups struct {
 	Warn   func(error)
 }
 
-var errMispredicted = errors.New("the restore has ended at another position than expected")
-
 func (b Backups) restore(ctx context.Context, j *job) error {
 	j.newest = b.Series.NewestRevision(ctx, b.Target, b.Config, target.Options{FS: j.fs})
 	b.Read.NoHistory = j.result.MarkCompacted
-	expected, err := archive.Predict(ctx, b.Target, b.Series, b.At, b.Read)
-	if err != nil {
+	if _, err := archive.Predict(ctx, b.Target, b.Series, b.At, b.Read); err != nil { // fail before anything is written
 		return err
 	}
 	// Also check whether the newest backups are encrypted, because the restored files may predate encryption.
@@ -50,26 +46,16 @@ func (b Backups) restore(ctx context.Context, j *job) error {
 	r, got := &j.result, &archive.Extracted{}
 	r.Source, r.FromBackups = KindBackups, got
 	r.HadBackups, j.parent = true, cmp.Or(b.Series.ID(), path.Base(filepath.ToSlash(b.Target.String()))) // the target may be the series
-	for {
+	return j.create(ctx, func(files string) (_ uint64, err error) {
+		if *got, err = archive.Extract(ctx, b.Target, b.Series, b.At, files, b.Read); err != nil {
+			return 0, err
+		}
 		// All members that restore this state must compute the same ID for it, even if they read different backup
 		// files. So build the ID from the position in the store's history, the restore options and the series, whose
 		// name the store records.
-		at := expected.Position
-		id := fmt.Sprintf("position %d-%016x %s %s", at.Seq, at.Sum, j.revisionsID(), j.parent)
-		err := j.create(ctx, id, func(files string) (_ uint64, err error) {
-			if *got, err = archive.Extract(ctx, b.Target, b.Series, b.At, files, b.Read); err != nil {
-				return 0, err
-			}
-			if got.Position != at {
-				return 0, errMispredicted
-			}
-			r.KeyRequired = got.Encrypted || endsEncrypted
-			r.Missing = got.Missing
-			return j.prepare(files)
-		})
-		if !errors.Is(err, errMispredicted) {
-			return err
-		}
-		expected = got.Point
-	}
+		j.id = fmt.Sprintf("position %d-%016x %s %s", got.Position.Seq, got.Position.Sum, j.revisionsID(), j.parent)
+		r.KeyRequired = got.Encrypted || endsEncrypted
+		r.Missing = got.Missing
+		return j.prepare(files)
+	})
 }

@@ -32,7 +32,7 @@ func (e Etcd) restore(ctx context.Context, j *job) (err error) {
 	}
 	defer func() { err = errors.Join(err, lock.Close(), j.fs.RemoveAll(staging)) }()
 	staged := filepath.Join(staging, "image")
-	index, id, err := e.convert(ctx, j, staged)
+	index, err := e.convert(ctx, j, staged)
 	if err != nil {
 		return err
 	}
@@ -43,7 +43,7 @@ func (e Etcd) restore(ctx context.Context, j *job) (err error) {
 	if !e.Dir.Restored { // etcdutl begins a new log, which doesn't show the age of the data
 		j.origin.Term, j.origin.Index = e.Dir.LastTerm, e.Dir.LastIndex
 	}
-	return j.create(context.WithoutCancel(ctx), id, func(files string) (uint64, error) {
+	return j.create(context.WithoutCancel(ctx), func(files string) (uint64, error) {
 		names, err := j.fs.List(staged)
 		for _, name := range names {
 			err = cmp.Or(err, j.fs.Rename(filepath.Join(staged, name), filepath.Join(files, name)))
@@ -52,24 +52,23 @@ func (e Etcd) restore(ctx context.Context, j *job) (err error) {
 	})
 }
 
-// convert empties the given directory, and converts etcd's data to a muster store there. It returns the log index and
-// the ID for [job.create].
-func (e Etcd) convert(ctx context.Context, j *job, files string) (index uint64, id string, err error) {
+// convert empties the given directory, and converts etcd's data to a muster store there. It sets j.id, and returns
+// the log index.
+func (e Etcd) convert(ctx context.Context, j *job, files string) (index uint64, err error) {
 	if err := cmp.Or(j.fs.RemoveAll(files), j.fs.MkdirAll(files, 0o700)); err != nil {
-		return 0, "", err
+		return 0, err
 	}
 	if err := e.Dir.Extract(ctx, files, j.opt.EtcdProgress); err != nil {
-		return 0, "", err
+		return 0, err
 	}
 	if index, err = j.prepare(files); err != nil {
-		return 0, "", err
+		return 0, err
 	}
 	// Derive the ID from the store's content. etcd's file differs between members, even if they were restored from the
 	// same snapshot.
-	err = kv.ReadSnapshot(storefs.For(j.fs), files, func(s *kv.Store) error {
+	return index, kv.ReadSnapshot(storefs.For(j.fs), files, func(s *kv.Store) error {
 		sum, revision, err := s.Hash(ctx)
-		id = fmt.Sprintf("etcd %d %08x", revision, sum)
+		j.id = fmt.Sprintf("etcd %d %08x", revision, sum)
 		return err
 	})
-	return index, id, err
 }

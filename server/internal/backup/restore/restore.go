@@ -111,6 +111,7 @@ type job struct {
 	fs     fsys.FS
 	result Result
 
+	id       string            // identifies the restored state; see create
 	newest   int64             // the highest revision that the source knows of, if it may be later than the restored one
 	required cluster.Features  // by the restored store; set by prepare
 	origin   replicated.Origin // prepare sets the revision
@@ -134,7 +135,7 @@ func (j *job) chooseRevisions(from Source) {
 	r.MarkCompacted = valueOr(j.opt.MarkCompacted, r.Jump || r.BumpRevision > 0)
 }
 
-// revisionsID returns the part of the ID for [job.create] that covers the choices of chooseRevisions. It omits
+// revisionsID returns the part of j.id that covers the choices of chooseRevisions. It omits
 // j.newest: one node may list more backups than another, and only the leader's value has an effect.
 func (j *job) revisionsID() string {
 	if r := &j.result; !r.Jump {
@@ -187,11 +188,11 @@ func (j *job) prepare(files string) (index uint64, err error) {
 }
 
 // create creates the restored node's data directory. The callback must write the restored store to an empty directory
-// and return its log index.
+// and return its log index. By then, j.id must be set.
 //
-// Restored nodes form a cluster only if their log indexes and ids match. Different releases may restore them, so a
+// Restored nodes form a cluster only if their log indexes and IDs match. Different releases may restore them, so a
 // [Source] must never change how it computes those two values.
-func (j *job) create(ctx context.Context, id string, write func(files string) (uint64, error)) error {
+func (j *job) create(ctx context.Context, write func(files string) (uint64, error)) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -199,12 +200,11 @@ func (j *job) create(ctx context.Context, id string, write func(files string) (u
 		FS:      fsys.FromContext(ctx),
 		Name:    j.opt.Name,
 		Cluster: cmp.Or(j.opt.Cluster, j.safeguards.Cluster),
-		Source:  id,
 		Seeds:   address.List(j.opt.Seeds),
 	}
 	restored, err := recovery.Restore(j.dir, founder, func(files string) (recovery.Content, error) {
 		index, err := write(files)
-		return recovery.Content{Index: index, Features: j.required, Safeguards: j.safeguards, Origin: j.origin}, err
+		return recovery.Content{Index: index, Features: j.required, Safeguards: j.safeguards, Origin: j.origin, Source: j.id}, err
 	})
 	j.result.Restoration = muster.Restoration(restored)
 	return err

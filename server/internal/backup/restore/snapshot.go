@@ -42,8 +42,8 @@ func (o Opened) restore(ctx context.Context, j *job) error {
 	j.keep(file.Safeguards)
 	// All members that restore this snapshot must compute the same ID for the result. Build it from the snapshot's
 	// checksum and the restore options, because the resulting Pebble files differ from one restore to the next.
-	id := fmt.Sprintf("%x %s", file.Sum, j.revisionsID())
-	return j.create(ctx, id, func(files string) (uint64, error) {
+	j.id = fmt.Sprintf("%x %s", file.Sum, j.revisionsID())
+	return j.create(ctx, func(files string) (uint64, error) {
 		if err := file.Extract(ctx, files); err != nil {
 			return 0, err
 		}
