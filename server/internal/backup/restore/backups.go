@@ -40,7 +40,7 @@ func (b Backups) restore(ctx context.Context, j *job) error {
 		return err
 	}
 	j.keep(kept)
-	if err := j.beforeWrite(); err != nil {
+	if err := j.opt.BeforeWrite(); err != nil {
 		return err
 	}
 	r, got := &j.result, &archive.Extracted{}

@@ -36,7 +36,7 @@ func (e Etcd) restore(ctx context.Context, j *job) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := j.beforeWrite(); err != nil {
+	if err := j.opt.BeforeWrite(); err != nil {
 		return err
 	}
 	j.result.Source = KindEtcd

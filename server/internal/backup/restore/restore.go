@@ -97,7 +97,14 @@ type Result struct {
 // called again; see [muster.RestoreFrom].
 func Run(ctx context.Context, from Source, dir string, opt Options) (Result, error) {
 	j := &job{dir: dir, opt: opt, fs: fsys.FromContext(ctx), result: Result{Backups: "off", Missing: []string{}}}
-	j.chooseRevisions(from)
+	if opt.BeforeWrite == nil {
+		j.opt.BeforeWrite = func() error { return nil }
+	}
+	r := &j.result
+	_, lossless := from.(Etcd)
+	r.Jump, r.BumpRevision = opt.BumpRevision == nil && !lossless, *cmp.Or(opt.BumpRevision, new(int64))
+	r.MarkCompacted = *cmp.Or(opt.MarkCompacted, new(r.Jump || r.BumpRevision > 0))
+
 	if err := from.restore(ctx, j); err != nil {
 		return Result{}, err
 	}
@@ -127,35 +134,13 @@ func (j *job) keep(s *cluster.Safeguards) {
 	}
 }
 
-// chooseRevisions decides how the restore raises the revision, and whether it marks the history as compacted.
-func (j *job) chooseRevisions(from Source) {
-	r := &j.result
-	_, lossless := from.(Etcd)
-	r.Jump, r.BumpRevision = j.opt.BumpRevision == nil && !lossless, valueOr(j.opt.BumpRevision, 0)
-	r.MarkCompacted = valueOr(j.opt.MarkCompacted, r.Jump || r.BumpRevision > 0)
-}
-
-// revisionsID returns the part of j.id that covers the choices of chooseRevisions. It omits
-// j.newest: one node may list more backups than another, and only the leader's value has an effect.
+// revisionsID returns the part of j.id that covers the raise of the revision and the compaction. It omits j.newest:
+// one node may list more backups than another, and only the leader's value has an effect.
 func (j *job) revisionsID() string {
 	if r := &j.result; !r.Jump {
 		return fmt.Sprintf("%d %t", r.BumpRevision, r.MarkCompacted)
 	}
 	return fmt.Sprintf("jump %t", j.result.MarkCompacted)
-}
-
-func valueOr[T any](p *T, otherwise T) T {
-	if p == nil {
-		return otherwise
-	}
-	return *p
-}
-
-func (j *job) beforeWrite() error {
-	if j.opt.BeforeWrite == nil {
-		return nil
-	}
-	return j.opt.BeforeWrite()
 }
 
 // prepare turns the store in the given directory into the new cluster's initial state, and returns its log index. Like
@@ -197,7 +182,7 @@ func (j *job) create(ctx context.Context, write func(files string) (uint64, erro
 		return err
 	}
 	founder := recovery.Founder{
-		FS:      fsys.FromContext(ctx),
+		FS:      j.fs,
 		Name:    j.opt.Name,
 		Cluster: cmp.Or(j.opt.Cluster, j.safeguards.Cluster),
 		Seeds:   address.List(j.opt.Seeds),

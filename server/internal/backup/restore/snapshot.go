@@ -34,7 +34,7 @@ type Opened struct{ File *snapshot.File }
 
 func (o Opened) restore(ctx context.Context, j *job) error {
 	file := o.File
-	if err := j.beforeWrite(); err != nil {
+	if err := j.opt.BeforeWrite(); err != nil {
 		return err
 	}
 	j.result.Source, file.NoHistory = KindSnapshot, j.result.MarkCompacted
