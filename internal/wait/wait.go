@@ -68,3 +68,18 @@ func Each[T any](items []T, f func(i int, item T)) {
 	}
 	group.Wait()
 }
+
+// Go calls f in a goroutine, with a context that it also returns. That context ends when ctx ends, when f returns, or
+// when stop is called. The caller must call stop, which waits until f has returned.
+func Go(ctx context.Context, f func(context.Context)) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		defer cancel()
+		f(ctx)
+	})
+	return ctx, func() {
+		cancel()
+		running.Wait()
+	}
+}

@@ -1,6 +1,7 @@
 package wait
 
 import (
+	"context"
 	"math"
 	"sync"
 	"testing"
@@ -53,5 +54,23 @@ func TestConcurrentSleepsOfNoDuration(t *testing.T) {
 			})
 		}
 		group.Wait()
+	})
+}
+
+func TestGoEndsItsContextWithTheFunctionAndStopWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, stop := Go(t.Context(), func(context.Context) {})
+		<-ctx.Done()
+		stop()
+
+		returned := false
+		_, stop = Go(t.Context(), func(ctx context.Context) {
+			<-ctx.Done()
+			time.Sleep(time.Second)
+			returned = true
+		})
+		if stop(); !returned {
+			t.Error("stop has returned before the function")
+		}
 	})
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/musterhq/muster"
@@ -90,8 +89,7 @@ func (f *founding) restoreNewest(ctx context.Context, t target.Target, all archi
 	read.Progress = func(percent int) { f.Hold.Set(new(diagnose.AutoRestoring(s.Name, percent))) }
 	read.Progress(0)
 	f.Log.Warn("no founder has data, so this node restores the newest backups", "target", f.Target.Location, "series", s.Name)
-	err = f.whileHeld(ctx, func(ctx context.Context) error { return f.prepare(ctx, t, s, read) })
-	if err == nil {
+	if err = f.prepare(ctx, t, s, read); err == nil {
 		f.restored = true
 		f.StopThen(f.replace)
 		return diagnose.AutoRestoring(s.Name, 100)
@@ -113,25 +111,16 @@ func explain(err error) string {
 	return err.Error()
 }
 
-// whileHeld calls work with a context that ends when the node has found a cluster or a restored node.
-func (f *founding) whileHeld(ctx context.Context, work func(context.Context) error) error {
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	watching.Go(func() {
-		defer cancel()
-		for f.Hold.Held() {
-			if wait.Sleep(ctx, nodePoll) != nil {
-				return
-			}
+// prepare restores the newest state of s beside the running node. It fails unless that state is complete. It
+// gives up when the node has found a cluster or a restored node.
+func (f *founding) prepare(ctx context.Context, t target.Target, s *archive.Series, read archive.ReadOptions) (err error) {
+	ctx, stop := wait.Go(ctx, func(ctx context.Context) {
+		for f.Hold.Held() && ctx.Err() == nil {
+			_ = wait.Sleep(ctx, nodePoll)
 		}
 	})
-	return cmp.Or(work(ctx), ctx.Err())
-}
+	defer stop()
 
-// prepare restores the newest state of s beside the running node. It fails unless that state is complete.
-func (f *founding) prepare(ctx context.Context, t target.Target, s *archive.Series, read archive.ReadOptions) (err error) {
 	t = target.Waiting(t, func(message string) { f.Log.Warn(message) })
 	if s, err = s.Complete(ctx, t); err != nil { // a restore must not depend on the catalog
 		return err
@@ -156,7 +145,7 @@ func (f *founding) prepare(ctx context.Context, t target.Target, s *archive.Seri
 		f.Log.Warn("restored the newest backups; any later writes are lost", "series", s.Name,
 			"revision", r.Revision, "backups_end", s.LastWritten().Time)
 	}
-	return err
+	return cmp.Or(err, ctx.Err())
 }
 
 // replace puts the restored node in the place of the stopped one. Even on success it returns [muster.ErrNeedsRepair],

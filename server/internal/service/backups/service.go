@@ -144,16 +144,12 @@ func (s *backups) uploadWhileChosen(ctx context.Context) {
 
 // runWhile calls work with a context that is canceled once valid returns false for the replicated backup state.
 func (s *backups) runWhile(ctx context.Context, valid func(*state) bool, work func(context.Context) error) error {
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	watching.Go(func() {
+	ctx, stop := wait.Go(ctx, func(ctx context.Context) {
 		for st := s.current(); valid(st) && s.awaitChange(ctx, st, wait.NoTimeout); {
 			st = s.current()
 		}
-		cancel()
 	})
+	defer stop()
 	return work(ctx)
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"syscall"
 	"time"
 
@@ -58,11 +57,10 @@ func (s *backups) whileSpaceLasts(ctx context.Context, work func(context.Context
 	s.spaceUsers.Store(done, cancel)
 	defer close(done)
 	defer s.spaceUsers.Delete(done)
-	var watching sync.WaitGroup
-	defer watching.Wait()
 	defer cancel(nil)
+
 	before := s.disk()
-	watching.Go(func() {
+	ctx, stop := wait.Go(ctx, func(ctx context.Context) {
 		for wait.Sleep(ctx, diskCheckInterval) == nil {
 			// Cancel the work if the disk is low on space and its free space has halved since the work began. Without
 			// the second condition, a member whose disk is always nearly full could never finish a backup.
@@ -71,6 +69,7 @@ func (s *backups) whileSpaceLasts(ctx context.Context, work func(context.Context
 			}
 		}
 	})
+	defer stop()
 	err := work(ctx)
 	if err != nil && errors.Is(context.Cause(ctx), errNoSpace) {
 		return errNoSpace

@@ -32,11 +32,8 @@ func Back(
 	ctx context.Context, from, to migrationstate.Cluster, options migrationstate.Switch, report func(activity string),
 ) (revision int64, err error) {
 	b := &back{options: options, report: report, keeper: keeper{leases: map[int64]keptLease{}}}
-	var keeping sync.WaitGroup
-	defer keeping.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	keeping.Go(func() { b.keeper.run(ctx, from, to) })
+	ctx, stop := wait.Go(ctx, func(ctx context.Context) { b.keeper.run(ctx, from, to) })
+	defer stop()
 	for attempt := 0; ; attempt++ {
 		if revision, err = b.attempt(ctx, from, to, attempt); err == nil {
 			return revision, nil

@@ -86,12 +86,7 @@ func (m *Migrator) runPhase(ctx context.Context, r *migrationstate.Record) {
 	// The switchover's deadline may come from another member whose clock is ahead. So allow no more than the
 	// switchover's full timeout from now.
 	deadline := time.Now().Add(min(time.UnixMilli(r.Deadline).Sub(m.Clock.Now()), r.Switch.Timeout))
-	var worker sync.WaitGroup
-	defer worker.Wait()
-	work, cancel := context.WithCancel(ctx)
-	defer cancel()
-	worker.Go(func() {
-		defer cancel()
+	work, stop := wait.Go(ctx, func(work context.Context) {
 		// If the data of etcd and muster differs, record that even if this member is no longer the leader. The next
 		// leader may not be able to detect the difference.
 		if s, err := m.retry(work, r, deadline); errors.Is(err, errDiffers) {
@@ -99,6 +94,7 @@ func (m *Migrator) runPhase(ctx context.Context, r *migrationstate.Record) {
 			m.recordDifference(m.Context, s.began, err)
 		}
 	})
+	defer stop()
 	for wait.Sleep(work, checkInterval) == nil {
 		// Watch for the end of the phase and for its deadline. If a proposal below fails, the next iteration repeats
 		// it.
