@@ -60,25 +60,14 @@ func (s *backups) serveHold(ctx context.Context, r *http.Request) (any, error) {
 	return ask[Held](ctx, s, s.current().Uploader, request{Hold: &h})
 }
 
-// awaitUploader waits until this member's uploader, which may be restarting, has opened the target. It returns nil if
-// that fails, or if ctx ends.
-func (s *backups) awaitUploader(ctx context.Context) *uploader {
-	for {
-		st := s.current()
-		isReady := func(u *uploader) bool { return u != nil && u.isOpen() && u.epoch == st.Epoch }
-		if u := s.uploader.Load(); isReady(u) {
-			return u
-		}
-		changed := func() bool { return isReady(s.uploader.Load()) || s.changedSince(st) }
-		if st.hasFailed(taskOpen) || !s.Changes.Await(ctx, wait.NoTimeout, changed) {
-			return nil
-		}
-	}
-}
-
 // hold adds the named restore point h to the replicated backup state and to the catalog, if its backup files exist.
 func (s *backups) hold(ctx context.Context, h archive.Hold) (Held, error) {
-	u := s.awaitUploader(ctx)
+	var u *uploader
+	s.Changes.Await(ctx, wait.NoTimeout, func() bool { // the uploader may be restarting
+		st := s.current()
+		u = s.openUploader(st)
+		return u != nil || st.hasFailed(taskOpen)
+	})
 	if u == nil {
 		return Held{}, refusal("nothing is held, because the target is not open: see `muster backup status`")
 	}

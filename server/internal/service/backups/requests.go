@@ -126,7 +126,7 @@ func (s *backups) readTarget(ctx context.Context, req request) (_ any, err error
 	var t target.Target
 	var latest archive.Catalog
 	st := s.current()
-	if u := s.uploader.Load(); u != nil && u.isOpen() && u.epoch == st.Epoch {
+	if u := s.openUploader(st); u != nil {
 		t, latest = u.target, u.catalog.current()
 	} else {
 		if t, err = s.openTarget(ctx, st.Settings.Config, target.Options{Folder: st.Series}); err != nil {

@@ -20,12 +20,7 @@ func (s *backups) yield(ctx context.Context) bool {
 	_, compacted := s.Store.Revision()
 	isHeld := func() bool { return s.journal.State().Holds(compacted) }
 	wasHeld := isHeld()
-	end := time.Now().Add(yieldWait)
-	for st := s.current(); isHeld() && time.Now().Before(end); st = s.current() {
-		if st.hasFailed(taskShip) || !s.awaitChange(ctx, st, time.Until(end)) {
-			break
-		}
-	}
+	s.Changes.Await(ctx, yieldWait, func() bool { return !isHeld() || s.current().hasFailed(taskShip) })
 	s.dropPending(ctx, isHeld)
 	return s.cancelWork() || wasHeld
 }

@@ -77,6 +77,14 @@ func (u *uploader) run(ctx context.Context) error {
 // isOpen reports whether the backup target may be used.
 func (u *uploader) isOpen() bool { return u.opened.Load() }
 
+// openUploader returns this member's uploader if it belongs to the epoch of st and has opened the target, or else nil.
+func (s *backups) openUploader(st *state) *uploader {
+	if u := s.uploader.Load(); u != nil && u.isOpen() && u.epoch == st.Epoch {
+		return u
+	}
+	return nil
+}
+
 // takeFulls takes and verifies full backups when they are due.
 func (u *uploader) takeFulls(ctx context.Context) {
 	var fullRetry, verifyRetry backoff
