@@ -28,7 +28,7 @@ func (t task) String() string {
 type taskNames struct {
 	code task
 	text string // for messages
-	// legacyKey is the key of this task in storedBackupRecord.Legacy, or "" if it has none.
+	// legacyKey is the key of this task in the failures of old records, or "" if it has none; see decodeRecord.
 	legacyKey string
 }
 
@@ -65,29 +65,4 @@ type failure struct {
 	Member string `json:"member"`
 	Epoch  uint64 `json:"epoch"`
 	Error  string `json:"error"`
-}
-
-// setFailure records the last error of a backup task.
-func (r *backupRecord) setFailure(t task, f failure) {
-	if r.Failures == nil {
-		r.Failures = map[task]failure{}
-	}
-	r.Failures[t] = f
-}
-
-// storedBackupRecord is the form in which a [backupRecord], the state of the backup service, is read. The records of
-// releases 0.3.0 and 0.4.0 may have their failures only in Legacy.
-type storedBackupRecord struct {
-	backupRecord
-	Legacy map[string]failure `json:"failures,omitempty"`
-}
-
-// withCodes returns s as a backupRecord, after re-keying its legacy failure entries by task code.
-func (s *storedBackupRecord) withCodes() *backupRecord {
-	for _, t := range tasks {
-		if f, ok := s.Legacy[t.legacyKey]; ok {
-			s.setFailure(t.code, f)
-		}
-	}
-	return &s.backupRecord
 }

@@ -207,11 +207,20 @@ func decodeRecord(b []byte) (*backupRecord, error) {
 	if len(b) == 0 {
 		return &backupRecord{}, nil
 	}
-	var stored storedBackupRecord
+	var stored struct {
+		backupRecord
+		// The records of releases 0.3.0 and 0.4.0 may have their failures only in Legacy.
+		Legacy map[string]failure `json:"failures"`
+	}
 	if err := json.Unmarshal(b, &stored); err != nil {
 		return &stored.backupRecord, fmt.Errorf("decode the state of backups: %w", err)
 	}
-	return stored.withCodes(), nil
+	for _, t := range tasks {
+		if f, ok := stored.Legacy[t.legacyKey]; ok {
+			stored.Failures = with(stored.Failures, t.code, f)
+		}
+	}
+	return &stored.backupRecord, nil
 }
 
 // state is the replicated backup state in decoded form. It is shared, and must not be modified.

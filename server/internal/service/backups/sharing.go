@@ -189,11 +189,11 @@ func (r *backupRecord) addProbe(p probe) {
 }
 
 // with sets an element of m, which may be nil, and returns the map.
-func with(m map[cluster.NodeID]string, id cluster.NodeID, value string) map[cluster.NodeID]string {
+func with[K comparable, V any](m map[K]V, key K, value V) map[K]V {
 	if m == nil {
-		m = map[cluster.NodeID]string{}
+		m = map[K]V{}
 	}
-	m[id] = value
+	m[key] = value
 	return m
 }
 

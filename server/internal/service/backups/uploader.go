@@ -166,7 +166,7 @@ func (u *uploader) recordFailure(ctx context.Context, t task, before *state, err
 		successor = before.bestOf(probes, true)
 	}
 	_ = u.update(ctx, func(e *edit) { // without a quorum, the backups become overdue instead
-		e.setFailure(t, failure{Member: u.self.Name, Epoch: u.epoch, Error: errorText(err)})
+		e.Failures = with(e.Failures, t, failure{Member: u.self.Name, Epoch: u.epoch, Error: errorText(err)})
 		switch {
 		case successor != 0: // the leader would replace this member too, but perhaps only after a long pause
 			e.Uploader = successor
