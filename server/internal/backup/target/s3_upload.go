@@ -12,6 +12,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/musterhq/muster/internal/storage/unpack"
 )
 
 const (
@@ -33,7 +35,7 @@ func (b *bucket) Put(ctx context.Context, name string, r io.Reader, sizeHint int
 	if err := checkName(name); err != nil {
 		return b.wrap("write", "", err)
 	}
-	key, r := new(b.prefix+name), contextReader{ctx, r}
+	key, r := new(b.prefix+name), unpack.ContextReader(ctx, r)
 	head, err := io.ReadAll(io.LimitReader(r, usualPartSize+1))
 	switch {
 	case err != nil:
@@ -45,7 +47,7 @@ func (b *bucket) Put(ctx context.Context, name string, r io.Reader, sizeHint int
 		}
 		_, err = b.do(ctx, (*s3.Client).PutObject, in, func(*call) { in.Body = bytes.NewReader(head) })
 	}
-	return b.wrap("write", name, err)
+	return b.wrap("write", name, cause(ctx, err))
 }
 
 // checksum returns the Content-MD5 of data. Object lock requires a checksum, and all servers understand this one, unlike
@@ -90,7 +92,7 @@ func (b *bucket) sendParts(ctx context.Context, key, id *string, r io.Reader, si
 		buffer.Reset()
 		buffer.Grow(int(size) + bytes.MinRead)
 		var err error
-		if n, err = buffer.ReadFrom(io.LimitReader(contextReader{ctx, r}, size)); err != nil || n == 0 {
+		if n, err = buffer.ReadFrom(io.LimitReader(unpack.ContextReader(ctx, r), size)); err != nil || n == 0 {
 			group.Go(func() error { return err })
 			break
 		}
@@ -119,17 +121,4 @@ func (b *bucket) beginUpload(ctx context.Context, key *string) (*s3.CreateMultip
 func (b *bucket) abort(ctx context.Context, key, id *string) error {
 	_, err := b.do(ctx, (*s3.Client).AbortMultipartUpload, &s3.AbortMultipartUploadInput{Bucket: &b.name, Key: key, UploadId: id})
 	return ignoreMissing(err)
-}
-
-// contextReader is a reader whose reads fail once its context has ended.
-type contextReader struct {
-	ctx context.Context
-	r   io.Reader
-}
-
-func (r contextReader) Read(p []byte) (int, error) {
-	if err := context.Cause(r.ctx); err != nil {
-		return 0, err
-	}
-	return r.r.Read(p)
 }
