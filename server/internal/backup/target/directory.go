@@ -31,16 +31,10 @@ func isTemporary(base string) bool { return temporaryPattern.MatchString(base) }
 
 // directory is a backup target in a directory.
 type directory struct {
+	Options        // FS is not nil
 	root    string // absolute
-	folder  string // see Options; may be empty
-	dataDir string // may be empty
-	fs      fsys.FS
 	disk    disk
-	onStall func(error) // see Options
-	waits   bool        // reads wait for the end of an outage
-	opened  fs.FileInfo // identifies the directory that was at root during Open
-
-	unreserved func() int64 // see Options
+	opened  fs.FileInfo // identifies the directory that was at root during Open; nil until then
 }
 
 func openDirectory(ctx context.Context, c Config, opt Options) (Target, error) {
@@ -51,27 +45,27 @@ func openDirectory(ctx context.Context, c Config, opt Options) (Target, error) {
 	if _, err := folderPrefix(opt.Folder); err != nil {
 		return nil, fmt.Errorf("target %s: %w", root, err)
 	}
-	d := &directory{root: root, folder: opt.Folder, dataDir: opt.DataDir, fs: cmp.Or(opt.FS, fsys.OS), disk: newDisk(root)}
-	d.onStall, d.unreserved = opt.OnStall, opt.Unreserved
+	opt.FS = cmp.Or(opt.FS, fsys.OS)
+	d := &directory{Options: opt, root: root, disk: newDisk(root)}
 	err = d.disk.run(ctx, func(func() error) error {
-		if d.dataDir != "" && isInside(root, d.dataDir) {
-			return fmt.Errorf("the directory is inside of the data directory %s, and would be lost with it", d.dataDir)
+		if d.DataDir != "" && isInside(root, d.DataDir) {
+			return fmt.Errorf("the directory is inside of the data directory %s, and would be lost with it", d.DataDir)
 		}
-		dir := d.path(d.folder)
+		dir := d.path(d.Folder)
 		if err := cmp.Or(opt.Allowed.checkLinks(root), opt.Allowed.checkLinks(dir)); err != nil {
 			return err
 		}
-		if _, err := d.fs.Stat(dir); opt.Create && errors.Is(err, fs.ErrNotExist) {
-			if err := d.fs.MkdirAll(dir, 0o700); err != nil {
+		if _, err := d.FS.Stat(dir); opt.Create && errors.Is(err, fs.ErrNotExist) {
+			if err := d.FS.MkdirAll(dir, 0o700); err != nil {
 				return err
 			}
-			if err := fsys.SyncAncestors(d.fs, dir); err != nil {
+			if err := fsys.SyncAncestors(d.FS, dir); err != nil {
 				return err
 			}
 		}
-		info, statErr := d.fs.Stat(root)
+		info, statErr := d.FS.Stat(root)
 		err := cmp.Or(d.checkRoot(), statErr)
-		d.opened, d.waits = info, opt.Wait != nil
+		d.opened = info
 		return err
 	})
 	if err != nil {
@@ -103,26 +97,26 @@ func resolveLinks(path string) string {
 	return path
 }
 
-// checkRoot returns an error if the backup directory or its subfolder d.folder is missing, which suggests an unmounted
+// checkRoot returns an error if the backup directory or its subfolder d.Folder is missing, which suggests an unmounted
 // disk. The error does not wrap fs.ErrNotExist.
 func (d *directory) checkRoot() error {
-	info, err := d.fs.Stat(d.root)
+	info, err := d.FS.Stat(d.root)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return unavailable{ErrNoDirectory}
 	case err == nil && !info.IsDir():
 		return errors.New("it is a file, not a directory")
-	case err != nil || d.folder == "" && fsys.SameFile(info, d.opened):
+	case err != nil || d.Folder == "" && fsys.SameFile(info, d.opened):
 		return err
-	case d.folder == "":
-		if names, err := d.fs.List(d.root); d.waits && err == nil && len(names) == 0 {
+	case d.Folder == "":
+		if names, err := d.FS.List(d.root); d.opened != nil && d.Wait != nil && err == nil && len(names) == 0 {
 			return unavailable{errors.New("the directory was replaced by an empty one: mount its disk")}
 		}
 		return nil
 	}
-	if _, err = d.fs.Stat(d.path(d.folder)); errors.Is(err, fs.ErrNotExist) {
+	if _, err = d.FS.Stat(d.path(d.Folder)); errors.Is(err, fs.ErrNotExist) {
 		return unavailable{fmt.Errorf("the folder %s is missing: mount its disk, or create the folder again if its files are lost",
-			d.folder)}
+			d.Folder)}
 	}
 	return err
 }
@@ -136,7 +130,7 @@ func (d *directory) wrap(err error) error {
 	if isOutage(err) {
 		err = unavailable{err}
 	}
-	return reportStall(d.onStall, fmt.Errorf("target %s: %w", d, err))
+	return reportStall(d.OnStall, fmt.Errorf("target %s: %w", d, err))
 }
 
 func (d *directory) String() string { return d.root }
@@ -153,7 +147,7 @@ func (d *directory) Put(ctx context.Context, name string, r io.Reader, _ int64) 
 		}
 		file := d.path(name)
 		temporary := filepath.Join(filepath.Dir(file), temporaryName())
-		return fsys.ReplaceFile(d.fs, file, temporary, func(f fsys.File) error { return d.fill(f, filepath.Dir(file), r) })
+		return fsys.ReplaceFile(d.FS, file, temporary, func(f fsys.File) error { return d.fill(f, filepath.Dir(file), r) })
 	}))
 }
 
@@ -163,16 +157,16 @@ func (d *directory) makeFolder(folder string) error {
 		return d.checkRoot()
 	}
 	dir := d.path(folder)
-	if _, err := d.fs.Stat(dir); err == nil {
+	if _, err := d.FS.Stat(dir); err == nil {
 		return nil
 	}
 	if err := d.makeFolder(path.Dir(folder)); err != nil {
 		return err
 	}
-	if err := fsys.Mkdir(d.fs, dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := fsys.Mkdir(d.FS, dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return fsys.SyncDir(d.fs, filepath.Dir(dir))
+	return fsys.SyncDir(d.FS, filepath.Dir(dir))
 }
 
 // fill copies r to the file f, which is in the directory dir.
@@ -198,19 +192,19 @@ func (d *directory) fill(f fsys.File, dir string, r io.Reader) error {
 // a member's disk all have their own. So only the free space counts. If dir has more of it than this member needs, then
 // either the member has as much, or its data is on another disk.
 func (d *directory) checkReserve(dir string) error {
-	if d.dataDir == "" {
+	if d.DataDir == "" {
 		return nil
 	}
-	target, err := d.fs.Usage(dir)
+	target, err := d.FS.Usage(dir)
 	if err != nil || target.Total == 0 {
 		return nil // the free space is unknown, as on some network file systems
 	}
 	reserve := reserveOn(target) // the disk may be that of another member
 	full := target.Free < reserve
-	if own, err := d.fs.Usage(d.dataDir); err == nil && own.Total > 0 && !full {
+	if own, err := d.FS.Usage(d.DataDir); err == nil && own.Total > 0 && !full {
 		reserve = reserveOn(own)
-		if d.unreserved != nil {
-			reserve += own.Free - min(own.Free, uint64(d.unreserved()))
+		if d.Unreserved != nil {
+			reserve += own.Free - min(own.Free, uint64(d.Unreserved()))
 		}
 		full = max(own.Free, target.Free) < reserve+fsys.SyncBytes
 	}
@@ -235,7 +229,7 @@ func (d *directory) Open(ctx context.Context, name string, offset int64) (io.Rea
 
 func (d *directory) read(ctx context.Context, name string, offset int64) (io.ReadCloser, error) {
 	return d.disk.read(ctx, func() (io.ReadCloser, error) {
-		f, err := d.fs.Open(d.path(name))
+		f, err := d.FS.Open(d.path(name))
 		if err != nil {
 			return nil, cmp.Or(d.checkRoot(), err)
 		}
@@ -251,7 +245,7 @@ func (d *directory) Delete(ctx context.Context, name string) error {
 		return d.wrap(err)
 	}
 	return d.wrap(d.disk.run(ctx, func(func() error) error {
-		err := d.fs.Remove(d.path(name))
+		err := d.FS.Remove(d.path(name))
 		if errors.Is(err, fs.ErrNotExist) {
 			return d.checkRoot()
 		}
@@ -307,7 +301,7 @@ func (d *directory) Clean(ctx context.Context, folder string, age time.Duration)
 		if info.IsDir() || !isTemporary(path.Base(name)) || age > 0 && time.Since(info.ModTime()) < age {
 			return nil
 		}
-		return d.fs.Remove(d.path(name))
+		return d.FS.Remove(d.path(name))
 	})
 }
 
@@ -323,7 +317,7 @@ func (d *directory) walk(
 	}
 	return d.wrap(d.disk.run(ctx, func(progress func() error) error {
 		for pending := []string{start}; len(pending) > 0; pending = pending[1:] {
-			names, err := d.fs.List(d.path(pending[0]))
+			names, err := d.FS.List(d.path(pending[0]))
 			if err != nil && !fsys.IsMissing(err) {
 				return err
 			}
@@ -332,7 +326,7 @@ func (d *directory) walk(
 				if name = pending[0] + name; wanted != nil && !wanted(name) {
 					continue
 				}
-				info, err := fsys.Lstat(d.fs, d.path(name))
+				info, err := fsys.Lstat(d.FS, d.path(name))
 				if err = cmp.Or(progress(), err); err == nil && (info.IsDir() || info.Mode().IsRegular()) {
 					err = visit(name, info)
 				}

@@ -85,7 +85,7 @@ func (f hookedFile) ReadAt(p []byte, offset int64) (int, error) {
 func openHooked(t *testing.T, h hookedFS) *directory {
 	d := open(t, Config{Location: t.TempDir()}).(*directory)
 	h.FS = fsys.OS
-	d.fs = h
+	d.FS = h
 	return d
 }
 
@@ -204,14 +204,14 @@ func TestPutLeavesAReserveOnTheMembersDisk(t *testing.T) {
 			return nil
 		},
 	})
-	d.dataDir = t.TempDir()
+	d.DataDir = t.TempDir()
 	check(t, put(t, d, "small", []byte("x")))
 	err := put(t, d, "large", make([]byte, 4*fsys.SyncBytes))
 	if wantError(t, err, "leave 100 MiB"); !errors.Is(err, syscall.ENOSPC) || free < reserve {
 		t.Errorf("got %v with %d MiB free", err, free>>20)
 	}
 	wantNames(t, d, "", "small")
-	free, d.unreserved = 3*reserve, func() int64 { return reserve }
+	free, d.Unreserved = 3*reserve, func() int64 { return reserve }
 	wantError(t, put(t, d, "other", []byte("x")), "leave 300 MiB")
 }
 
@@ -243,7 +243,7 @@ func TestReserveGoesByTheFreeSpace(t *testing.T) {
 		"a target of unknown size":       {usage(10, 1000), usage(0, 0), false},
 	} {
 		d := open(t, Config{Location: t.TempDir()}).(*directory)
-		d.fs, d.dataDir = byPath{fsys.OS, tt.data, tt.target}, "/data"
+		d.FS, d.DataDir = byPath{fsys.OS, tt.data, tt.target}, "/data"
 		if err := put(t, d, "f", []byte("x")); errors.Is(err, syscall.ENOSPC) != tt.refused {
 			t.Errorf("%s: got %v", name, err)
 		}
