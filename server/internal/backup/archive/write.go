@@ -88,11 +88,33 @@ type ChangesOptions struct {
 // first. If the journal is empty, the file has From == To, and records that nothing changed up to its Time. The
 // result's Tag is not set.
 func WriteChanges(ctx context.Context, t target.Target, v journal.View, opt ChangesOptions) (File, error) {
+	// 1. Find out where the file ends, because its name and its header say so.
+	j := v.Journal()
+	from := cmp.Or(opt.From, j.Start)
+	f := File{From: from, To: from, Revision: cmp.Or(opt.FromRevision, j.StartRevision), Time: opt.Until}
 	times := header{Since: unixNano(opt.Since), Now: opt.Now.UnixNano()}
-	f, size, hasQuotas, err := nextChanges(ctx, v, times, opt)
-	if err != nil {
-		return File{}, err
+	var size int64 // before compression
+	hasQuotas := false
+	if from != j.End {
+		const bytesPerEntry = 32 // an estimate, so that entries without keys count too
+		errLimit := errors.New("the file has reached its limit")
+		var latest int64
+		err := v.Entries(ctx, from.Seq, j.End.Seq, func(en *journal.Entry) error {
+			latest = max(latest, times.entryTime(en.Stamp))
+			if opt.MaxBytes > 0 && size >= opt.MaxBytes {
+				f.Time = time.Unix(0, min(latest-1, opt.Until.UnixNano()))
+				return errLimit
+			}
+			f.To, f.Revision, size = en.Position, en.Revision, size+max(en.Bytes, bytesPerEntry)
+			hasQuotas = hasQuotas || len(en.Quotas) > 0
+			return nil
+		}, nil)
+		if err != nil && !errors.Is(err, errLimit) {
+			return File{}, err
+		}
 	}
+
+	// 2. Write the file.
 	h := headerOf(f)
 	h.Since, h.Now = times.Since, times.Now
 	if hasQuotas {
@@ -113,36 +135,6 @@ func WriteChanges(ctx context.Context, t target.Target, v journal.View, opt Chan
 		}, e.change)
 		return opt.Clocks, err
 	})
-}
-
-// nextChanges plans the next incremental backup. It returns the metadata for the file's name, the uncompressed size,
-// and whether the file includes a quota change.
-func nextChanges(
-	ctx context.Context, v journal.View, times header, opt ChangesOptions,
-) (f File, size int64, hasQuotas bool, err error) {
-	j := v.Journal()
-	from := cmp.Or(opt.From, j.Start)
-	f = File{From: from, To: from, Revision: cmp.Or(opt.FromRevision, j.StartRevision), Time: opt.Until}
-	if from == j.End {
-		return f, 0, false, nil
-	}
-	const bytesPerEntry = 32 // an estimate, so that entries without keys count too
-	errLimit := errors.New("the file has reached its limit")
-	var latest int64
-	err = v.Entries(ctx, from.Seq, j.End.Seq, func(en *journal.Entry) error {
-		latest = max(latest, times.entryTime(en.Stamp))
-		if opt.MaxBytes > 0 && size >= opt.MaxBytes {
-			f.Time = time.Unix(0, min(latest-1, opt.Until.UnixNano()))
-			return errLimit
-		}
-		f.To, f.Revision, size = en.Position, en.Revision, size+max(en.Bytes, bytesPerEntry)
-		hasQuotas = hasQuotas || len(en.Quotas) > 0
-		return nil
-	}, nil)
-	if errors.Is(err, errLimit) {
-		err = nil
-	}
-	return f, size, hasQuotas, err
 }
 
 // trailer is the data just before a backup file's checksum: either a [Summary] or [Clocks].
