@@ -75,7 +75,7 @@ func Open(path, walDir string) (*Dir, error) {
 	d := &Dir{path: path, WALDir: walDir}
 	stored, err := d.readDatabase()
 	if err == nil {
-		if err = d.readLog(walDir, stored); err != nil {
+		if err = d.readLog(stored); err != nil {
 			err = fmt.Errorf("%w: %w", ErrLog, err)
 		}
 	}

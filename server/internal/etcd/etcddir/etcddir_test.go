@@ -170,7 +170,7 @@ func FuzzLog(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		must(t, os.WriteFile(segments[0], b, 0o600))
 		d := &Dir{path: dir}
-		if err := d.readLog("", nil); err == nil && len(d.pending) > 0 && d.pending[len(d.pending)-1].index > d.LastIndex {
+		if err := d.readLog(nil); err == nil && len(d.pending) > 0 && d.pending[len(d.pending)-1].index > d.LastIndex {
 			t.Errorf("a request follows the last index %d", d.LastIndex)
 		}
 		_, _, _ = parseSnapshot(b)

@@ -20,14 +20,10 @@ import (
 
 // raftLog holds the parts of etcd's log that are needed in addition to the database.
 type raftLog struct {
-	applied uint64 // see Dir.applied
-
-	self      uint64
+	dir       *Dir // add sets Self, LastTerm and LastIndex
 	state     raftpb.HardState
 	snapshots []*walpb.Snapshot
-	entries   []*raftpb.Entry // those after applied, and all that change members or use the v2 API
-
-	lastTerm, lastIndex uint64
+	entries   []*raftpb.Entry // those after dir.applied, and all that change members or use the v2 API
 }
 
 // add adds the next record of etcd's WAL files.
@@ -36,7 +32,7 @@ func (l *raftLog) add(r *walpb.Record) error {
 	case metadataRecord:
 		var m pb.Metadata
 		err := proto.Unmarshal(r.Data, &m)
-		l.self = m.GetNodeID()
+		l.dir.Self = m.GetNodeID()
 		return err
 	case stateRecord:
 		return proto.Unmarshal(r.Data, &l.state)
@@ -52,10 +48,10 @@ func (l *raftLog) add(r *walpb.Record) error {
 		for len(l.entries) > 0 && l.entries[len(l.entries)-1].GetIndex() >= e.GetIndex() { // a later leader has replaced them
 			l.entries = l.entries[:len(l.entries)-1]
 		}
-		if _, _, v2 := parseV2(e.Data); v2 || e.GetIndex() > l.applied || e.GetType() != raftpb.EntryNormal {
+		if _, _, v2 := parseV2(e.Data); v2 || e.GetIndex() > l.dir.applied || e.GetType() != raftpb.EntryNormal {
 			l.entries = append(l.entries, e)
 		}
-		l.lastTerm, l.lastIndex = e.GetTerm(), e.GetIndex()
+		l.dir.LastTerm, l.dir.LastIndex = e.GetTerm(), e.GetIndex()
 		return nil
 	}
 	return fmt.Errorf("a record has the unknown type %d", r.GetType())
@@ -63,19 +59,18 @@ func (l *raftLog) add(r *walpb.Record) error {
 
 // readLog reads etcd's WAL, and sets the fields of d that depend on it. The map holds the members found in the
 // database.
-func (d *Dir) readLog(walDir string, stored map[uint64]Member) error {
-	paths, err := findSegments(d.path, walDir)
+func (d *Dir) readLog(stored map[uint64]Member) error {
+	// 1. Read the records.
+	paths, err := findSegments(d.path, d.WALDir)
 	if err != nil {
 		return err
 	}
-	l := &raftLog{applied: d.applied}
+	l := &raftLog{dir: d}
 	if err := readSegments(paths, l.add); err != nil {
 		return err
 	}
-	return d.interpret(l, stored)
-}
 
-func (d *Dir) interpret(l *raftLog, stored map[uint64]Member) error {
+	// 2. Find the newest committed snapshot, and check that the log has all committed entries.
 	var snap *walpb.Snapshot
 	for _, s := range l.snapshots {
 		if s.GetIndex() <= l.state.GetCommit() && s.GetIndex() >= snap.GetIndex() {
@@ -85,7 +80,6 @@ func (d *Dir) interpret(l *raftLog, stored map[uint64]Member) error {
 	if snap == nil {
 		return errors.New("its beginning is missing")
 	}
-	d.Self, d.LastTerm, d.LastIndex = l.self, l.lastTerm, l.lastIndex
 	if snap.GetIndex() > d.LastIndex {
 		d.LastTerm, d.LastIndex = snap.GetTerm(), snap.GetIndex()
 	}
@@ -94,6 +88,8 @@ func (d *Dir) interpret(l *raftLog, stored map[uint64]Member) error {
 	}
 	// The first leader has term 2, so a snapshot in term 1 can only come from `etcdutl snapshot restore`.
 	d.Restored = d.LastTerm == 1 && snap.GetIndex() > 0
+
+	// 3. Begin with the members at that snapshot, and go through the entries.
 	if err := d.readSnapshot(snap, stored); err != nil {
 		return err
 	}
