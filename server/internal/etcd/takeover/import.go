@@ -126,33 +126,44 @@ func Restore(
 	if err := checkNotStaged(dir); err != nil {
 		return restore.Result{}, err
 	}
-	opt.BeforeWrite = func() error { return beforeRestore(dir, log) }
+
+	// 1. Restore. Scripts written for etcd delete the subdirectory "member" first. If that has happened, move the
+	// existing node's files aside.
+	opt.BeforeWrite = func() error {
+		r, err := loadRecord(dir)
+		switch {
+		case err != nil:
+			return nil //nolint:nilerr // the restore refuses a directory that has a node, and otherwise replaces the record
+		case r.wasRemoved(dir):
+			return replaceNode(dir, &r, memberRecord{JoinOnly: r.hadEtcdFiles()}, log)
+		}
+		_, err = resumeRecord(dir, log)
+		return err
+	}
 	out, err := restore.Run(ctx, from, dir, opt)
 	if err != nil {
 		return out, err
 	}
-	return out, supersede(dir, likeEtcdutl)
-}
 
-// supersede records that the newly restored node in dir replaces any etcd files or earlier node in that directory.
-func supersede(dir string, likeEtcdutl bool) error {
+	// 2. Record that the restored node replaces any files of etcd, or an earlier node.
 	now, err := inspectMember(dir)
 	_, noRecord := os.Stat(filepath.Join(dir, recordFile))
 	if err != nil || now.Content == nothing && noRecord != nil && !likeEtcdutl {
-		return err
+		return out, err
 	}
 	old, _ := loadRecord(dir) // a damaged record is replaced
 	if err := (&memberRecord{Retired: old.Retired}).adopt(dir, now); err != nil {
-		return err
+		return out, err
 	}
-	if now.hasEtcdFiles() {
-		_ = renewMark(dir) // etcd's files may be read-only; each start tries again, and warns
-		return nil
+
+	// 3. Write the mark and the stub. etcd's files may be read-only; each start then tries again, and warns.
+	switch err := renewMark(dir); {
+	case now.hasEtcdFiles():
+		return out, nil
+	case err != nil:
+		return out, err
 	}
-	if err := renewMark(dir); err != nil {
-		return err
-	}
-	return writeStub(dir)
+	return out, writeStub(dir)
 }
 
 // keepOwner returns a function that gives the files that root has written in dir to the directory's user.

@@ -249,20 +249,6 @@ func (s Start) wipe(r *memberRecord) error {
 	return nil
 }
 
-// beforeRestore moves the existing node's files aside if dir's "member" subdirectory has been deleted. Scripts written
-// for etcd delete that subdirectory before they restore a snapshot.
-func beforeRestore(dir string, log *slog.Logger) error {
-	r, err := loadRecord(dir)
-	switch {
-	case err != nil:
-		return nil //nolint:nilerr // the restore refuses a directory that has a node, and otherwise replaces the record
-	case r.wasRemoved(dir):
-		return replaceNode(dir, &r, memberRecord{JoinOnly: r.hadEtcdFiles()}, log)
-	}
-	_, err = resumeRecord(dir, log)
-	return err
-}
-
 // confirm saves the current state of the "member" subdirectory in recordFile. This marks an etcd import as finished, or
 // a copied data directory as accepted. If neither applies, confirm does nothing.
 func (r *memberRecord) confirm(dir string, now memberDir) error {
