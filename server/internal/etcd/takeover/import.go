@@ -77,13 +77,10 @@ func checkTarget(from, dir string) error {
 	if !hasNode(dir) {
 		return nil
 	}
-	source, sourceErr := os.Stat(from)
-	target, targetErr := os.Stat(dir)
-	r, now, err := load(dir)
-	switch err := cmp.Or(sourceErr, targetErr, err); {
+	switch r, now, err := load(dir); {
 	case err != nil:
 		return err
-	case !os.SameFile(source, target) && !r.wasRemoved(dir):
+	case !fsys.SamePath(from, dir) && !r.wasRemoved(dir):
 		return refuse(fmt.Errorf("%s already has the data of a node", dir), "Choose another --data-dir.")
 	case r.describes(now) && hasServed(dir):
 		return refuse(fmt.Errorf("%s has been imported already, and the node may have received writes since", dir),
