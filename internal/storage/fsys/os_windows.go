@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"golang.org/x/sys/windows"
 )
@@ -78,6 +79,11 @@ func allocated(info os.FileInfo) int64 { return info.Size() }
 
 // Windows has no user IDs, so its files count as root's, and as accessible.
 
-func inodeOf(os.FileInfo) inode { return inode{} }
+func inodeOf(info os.FileInfo) (i inode) {
+	if s, ok := info.Sys().(*syscall.Win32FileAttributeData); ok { // see Inode
+		i.id[1] = uint64(s.CreationTime.HighDateTime)<<32 | uint64(s.CreationTime.LowDateTime)
+	}
+	return i
+}
 
 func mayUse(string, bool, bool) bool { return true }

@@ -28,13 +28,17 @@ var ErrNoAccess = fmt.Errorf("%w", fs.ErrPermission)
 // Owner is the user and the group of a file. The zero value is root.
 type Owner struct{ uid, gid int }
 
-// inode is what Unix reports about a file. On Windows, and on a file system other than [OS], it is the zero value.
+// inode is what Unix reports about a file. On Windows, and on a file system other than [OS], known is false.
 type inode struct {
 	known bool
 	id    [2]uint64 // the numbers of the device and the inode
 	links uint64
 	Owner
 }
+
+// Inode returns the inode number of a file, or 0 if it is unknown. On Windows it returns the file's creation time, which
+// also changes when the file is copied.
+func Inode(info fs.FileInfo) uint64 { return inodeOf(info).id[1] }
 
 // IsHardLinked reports whether a file is known to have several names.
 func IsHardLinked(info fs.FileInfo) bool { return inodeOf(info).links > 1 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kv/journal"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/backup/archive"
 )
 
@@ -39,7 +40,7 @@ func (s *backups) ownDisk() diskID {
 	dir, _ := filepath.Abs(s.DataDir)
 	d := diskID{Place: crc32.ChecksumIEEE([]byte(host + ":" + dir))}
 	if info, err := s.Files().Stat(s.DataDir); err == nil {
-		d.Inode = inode(info)
+		d.Inode = fsys.Inode(info)
 	}
 	return d
 }
