@@ -85,14 +85,6 @@ func readError(f *File, err error) error {
 	return err
 }
 
-// openError wraps an error from Target.Open in a *fileError that names f.
-func openError(f *File, err error) error {
-	if errors.Is(err, fs.ErrNotExist) {
-		return &fileError{f.Name, fmt.Errorf("%s has disappeared: %w", f.Name, err)}
-	}
-	return &fileError{f.Name, err}
-}
-
 // FailedFile returns the name of the backup file that was being read when err occurred, or "".
 func FailedFile(err error) string {
 	if e, ok := errors.AsType[*fileError](err); ok {

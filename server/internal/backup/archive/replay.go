@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"sync"
 
 	"github.com/musterhq/muster/internal/kv/etcdsnap"
@@ -140,8 +141,11 @@ type opener interface {
 // return errStop to stop early. If f is damaged, missing or unreadable, the error is a *fileError.
 func readFile(ctx context.Context, from opener, f *File, read func(*reader) error) error {
 	src, err := from.Open(ctx, f.Name, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("%s has disappeared: %w", f.Name, err)
+	}
 	if err != nil {
-		return openError(f, err)
+		return &fileError{f.Name, err}
 	}
 	defer src.Close()
 	r, err := newReader(ctx, src, *f)
