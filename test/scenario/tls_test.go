@@ -2,6 +2,8 @@ package scenario_test
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -155,6 +157,23 @@ func TestPeerAutoTLS(t *testing.T) {
 		c.Until(ctx, "a member says so", func() bool { return why(c.Member("n1"), "tls_expected", "plain text") })
 		if s := c.Member("n1").Status(); len(s.Members) != 3 {
 			t.Fatalf("it was added: %+v", s)
+		}
+	})
+}
+
+// A repair has connections of its own, which need the member's certificate.
+func TestRepairOverTLS(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := startCluster(t, mustertest.Options{Config: newCertified(t).config})
+		proposeMany(t, c.Leader(t.Context()), "before", 10, 10)
+		c.Crash("n3")
+		if err := os.Truncate(filepath.Join(c.Dir("n3"), "state"), 10); err != nil {
+			t.Fatal(err)
+		}
+		c.Start("n3")
+		c.Ready(t.Context())
+		if _, repaired := c.Member("n3").Repairs(); repaired == 0 {
+			t.Error("n3 was not repaired")
 		}
 	})
 }
