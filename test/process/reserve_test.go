@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -17,6 +18,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/testkit/depth"
+	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
 func putRandom(c *clientv3.Client, key string, size int) error {
@@ -221,4 +223,54 @@ func TestMemberReturnsToAFullStore(t *testing.T) {
 	}
 	away.start()
 	same(t, ms[0], away)
+}
+
+// The releases ask each other for disk space with different requests.
+func TestAlarmFollowsTheQuorumBesideARelease(t *testing.T) {
+	depth.Slow(t)
+	released := testproc.LastRelease.Muster(t)
+	ms, disks := founders(t, 3), make([]string, 3)
+	ms[0].Program = released
+	for i, m := range ms {
+		disks[i] = smallDisk(t, m, 60)
+		m.start()
+	}
+	ready(t, ms...)
+	// Leave 3 MiB, which is less than the reserve needs but enough for the member to work.
+	runShort := func(i int) (free func()) {
+		file := fillDisk(t, disks[i])
+		info, err := os.Stat(file)
+		if err == nil {
+			err = os.Truncate(file, info.Size()-3<<20)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, ms[i].Name+" is short", func() bool { return strings.Contains(ms[i].why(), "disk_reserve") })
+		return func() { os.Remove(file) }
+	}
+	c := dial(t, ms[2])
+	alarms := func() int {
+		list, err := c.AlarmList(t.Context())
+		if err != nil {
+			return -1
+		}
+		return len(list.Alarms)
+	}
+	time.Sleep(2 * time.Second) // for the reserve files
+	for _, order := range [][2]int{{0, 1}, {1, 0}} {
+		freeFirst := runShort(order[0])
+		time.Sleep(time.Second)
+		put(t, c, "k", "one member is short")
+		freeSecond := runShort(order[1])
+		eventually(t, "both members raise the alarm", func() bool { return alarms() == 2 })
+		if err := putRandom(c, "k", 1); !errors.Is(err, rpctypes.ErrNoSpace) {
+			t.Fatalf("with two members short, a put ends with %v", err)
+		}
+		freeSecond()
+		eventually(t, "the alarms are cleared", func() bool { return alarms() == 0 })
+		put(t, c, "k", "one member is short again")
+		freeFirst()
+		eventually(t, "all have room", func() bool { return !strings.Contains(ms[order[0]].why(), "disk_reserve") })
+	}
 }
