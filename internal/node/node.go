@@ -32,6 +32,7 @@ import (
 	"github.com/musterhq/muster/internal/node/scrub"
 	"github.com/musterhq/muster/internal/node/statehash"
 	"github.com/musterhq/muster/internal/setting"
+	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/timeline"
@@ -46,7 +47,7 @@ type Config struct {
 	SnapshotRate    int64                                 // limit for sending snapshots, in bytes per second; 0: no limit
 	DiskSpace       func() (free, total int64, err error) // of the data directory, in bytes
 	Room            *fsys.Room                            // makes writes wait while the disk is full
-	Reserve         *ReserveHooks                         // nil: those for a state machine that frees space with snapshots
+	Reserve         *ballast.Hooks                        // nil: those for a state machine that frees space with snapshots
 	MaxCommandBytes int
 	HashInterval    time.Duration  // between two comparisons of the states; 0 or less: no comparison
 	Guard           *compare.Guard // nil unless the server compares the members itself
@@ -206,9 +207,9 @@ func Start(cfg Config) (*Node, error) {
 	n.Clocks.Machine, _ = cfg.Disk.Machine.(statemachine.Timekeeper)
 	cfg.Disk.Snapshots.BeforeReceive = n.makeRoomToReceive
 	if cfg.Reserve != nil {
-		n.reserve.ReserveHooks = *cfg.Reserve
+		n.reserve.Hooks = *cfg.Reserve
 	} else if n.CheckHasData() == nil {
-		n.reserve.ReserveHooks, n.cfg.BeforeSnapshot = (&snapshotReserve{n: n}).hooks(), n.makeRoomToTake
+		n.reserve.Hooks, n.cfg.BeforeSnapshot = (&snapshotReserve{n: n}).hooks(), n.makeRoomToTake
 	}
 	m, err := n.newMember()
 	if err != nil {

@@ -16,13 +16,13 @@ import (
 )
 
 // reserve keeps enough disk space and inodes for the work that frees space, by refusing commands that would use them.
-// [ReserveHooks] say how much that work needs, and do it. Other programs can take free space at any time, so a part of
+// [ballast.Hooks] say how much that work needs, and do it. Other programs can take free space at any time, so a part of
 // the reserve is held in files; see reserve_ballast.go.
 //
 // A command fills the disks of all members, so the member on which it is proposed asks the voters how much room they
 // have; see reserve_voters.go. Each check of the disks allows a number of bytes to be written until the next one.
 type reserve struct {
-	ReserveHooks
+	ballast.Hooks
 	n *Node
 
 	// Each task has its own goroutine, so that a task that waits for the disk doesn't block the others.
@@ -44,39 +44,9 @@ type reserve struct {
 	files  reserveFiles
 }
 
-// ReserveHooks adapt the reserve to a state machine. snapshot_space.go has those for a program's own machine, and the
-// server has those for its store. Any goroutine may call them.
-type ReserveHooks struct {
-	Interval   time.Duration // between two checks of an idle member
-	BallastDir string        // in the data directory
-
-	// Needs returns what the machine needs on the given disk, whose size is known.
-	Needs func(ballast.Space) ballast.Needs
-	// Written returns how many bytes the machine has written so far, besides the log. It may be nil.
-	Written func() int64
-	// Growth returns by how many bytes a command of the given size may enlarge the state, or 0 if the command may use
-	// the reserve. client is nil unless the command is that of a client of the server.
-	Growth func(ctx context.Context, client *fair.Request, size int64) int64
-	// Checked is called after each check, and starts to free space if that is necessary. It must not block.
-	Checked func()
-	// Refuse returns the error for a command that would use the reserve.
-	Refuse func(ctx context.Context, size int64) error
-	// IsShort finds out whether a voter that has refused [wire.Room] lacks room. ask sends a request to that voter; see
-	// [Node.Ask]. IsShort may be nil.
-	IsShort func(ask func(request []byte) ([]byte, error)) bool
-	// Why returns reasons for [Node.Why]. It may be nil.
-	Why func() []event.Reason
-}
-
-// DiskState is the result of a check of the disks.
-type DiskState struct {
-	ballast.Space      // on this member
-	Spared        bool // this member lacks room or soon will, but the others can commit commands without it
-}
-
-// reserveState is a DiskState with the details that decide about commands.
+// reserveState is a ballast.State with the details that decide about commands.
 type reserveState struct {
-	DiskState
+	ballast.State
 	own       diskRoom
 	limiting  diskRoom       // the disk that must have room for a command
 	refuses   bool           // limiting is short, and waiting won't help
@@ -114,11 +84,11 @@ func (r *reserve) await(ctx context.Context, t *wait.Task) error {
 }
 
 // Disk returns the result of the last check of the disks. It is zero on a member without data.
-func (n *Node) Disk() DiskState {
+func (n *Node) Disk() ballast.State {
 	if st := n.reserve.state.Load(); st != nil {
-		return st.DiskState
+		return st.State
 	}
-	return DiskState{}
+	return ballast.State{}
 }
 
 // CheckDisk checks the disks now, and returns when [Node.Disk] has the result.
@@ -147,8 +117,11 @@ func (r *reserve) admit(ctx context.Context, client *fair.Request, size int64) (
 		} else if client == nil && left/2 > r.n.cfg.MaxPendingBytes && !d.short() { // the commands in flight can't matter
 			return 0, nil
 		}
-		growth := r.Growth(ctx, client, size)
-		if growth == 0 {
+		growth := max(size, 1)
+		if client != nil {
+			growth = client.Growth
+		}
+		if growth == 0 || client == nil && r.Exempt(ctx) {
 			return 0, nil
 		}
 		// Each member may admit a command of this size before the next check, and each command takes space in both the

@@ -11,7 +11,6 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/ballast"
@@ -30,19 +29,14 @@ type snapshotReserve struct {
 	measuredAt   atomic.Uint64 // index of that snapshot
 }
 
-func (r *snapshotReserve) hooks() ReserveHooks {
-	return ReserveHooks{
+func (r *snapshotReserve) hooks() ballast.Hooks {
+	return ballast.Hooks{
 		Interval:   diskInterval,
 		BallastDir: ballast.StartDir,
 		Needs:      r.needs,
 		Checked:    r.freeSpace,
 		Why:        r.why,
-		Growth: func(ctx context.Context, _ *fair.Request, size int64) int64 {
-			if ctx.Value(reserveKey{}) != nil {
-				return 0
-			}
-			return max(size, 1)
-		},
+		Exempt:     func(ctx context.Context) bool { return ctx.Value(reserveKey{}) != nil },
 		Refuse: func(_ context.Context, size int64) error {
 			return reserveError{r.n.reserve.state.Load().limiting.why(), size}
 		},
@@ -56,7 +50,7 @@ func WithReserve(ctx context.Context) context.Context {
 	return context.WithValue(ctx, reserveKey{}, true)
 }
 
-// needs implements ReserveHooks.Needs.
+// needs implements ballast.Hooks.Needs.
 func (r *snapshotReserve) needs(s ballast.Space) ballast.Needs {
 	disk, v := r.n.cfg.Disk, r.n.live.View()
 	needs := ballast.Needs{Unsavable: member.IsUnsavable(v.SnapshotErr), Sending: r.n.streams.isSending()}
@@ -97,7 +91,7 @@ func (r *snapshotReserve) needs(s ballast.Space) ballast.Needs {
 	return needs
 }
 
-// freeSpace implements ReserveHooks.Checked. It begins a snapshot early enough for the commands to continue meanwhile.
+// freeSpace implements ballast.Hooks.Checked. It begins a snapshot early enough for the commands to continue meanwhile.
 func (r *snapshotReserve) freeSpace() {
 	st := r.n.reserve.state.Load()
 	own := st.own

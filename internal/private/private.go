@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/startup"
+	"github.com/musterhq/muster/internal/storage/ballast"
 )
 
 // Options returns the private field of cfg, to be read or changed.
@@ -70,7 +71,7 @@ func (n Node) RecentWhy() []event.Reason { return n.node().RecentWhy() }
 func (n Node) WaitingCommands() fair.Waiting { return n.node().WaitingCommands() }
 
 // Disk returns the result of the node's last check of the disks. It never blocks.
-func (n Node) Disk() node.DiskState { return n.node().Disk() }
+func (n Node) Disk() ballast.State { return n.node().Disk() }
 
 // CheckDisk is [node.Node.CheckDisk].
 func (n Node) CheckDisk(ctx context.Context) error { return n.node().CheckDisk(ctx) }

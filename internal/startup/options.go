@@ -8,9 +8,9 @@ import (
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/descriptors"
-	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/replicated"
+	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/statemachine"
@@ -56,7 +56,7 @@ type Options struct {
 	OpenClientsWanted bool
 
 	Server   bool               // the node is that of a server
-	Reserve  *node.ReserveHooks // adapt the reserve of disk space to the store
+	Reserve  *ballast.Hooks     // adapt the reserve of disk space to the store
 	Guard    *compare.Guard     // keeps the node from spreading data that the server has found to be wrong
 	Timeline *timeline.Timeline // records when log entries were written and applied, for traces
 	Hold     *member.Hold       // keeps the node from founding an empty cluster while it has backups

@@ -28,7 +28,7 @@ var allowed = map[string]string{
 	"internal/address":         "internal/textfile",
 	"internal/adminapi":        ". cluster event internal/elements internal/private",
 	"internal/clock":           "",
-	"internal/private":         ". cluster event pki internal/network/trust internal/node internal/reasoncode internal/startup internal/clock internal/fair",
+	"internal/private":         ". cluster event pki internal/network/trust internal/node internal/reasoncode internal/startup internal/clock internal/fair internal/storage/ballast",
 	"internal/startup":         small + "cluster event pki statemachine internal/compare internal/core/formation internal/diagnose internal/network internal/node internal/recovery internal/replicated internal/setting internal/storage",
 	"internal/descriptors":     "internal/wait",
 	"internal/elements":        "",

@@ -1,5 +1,5 @@
 // Package ballast holds disk space in files, so that no other program can take it. Messages and the manual call them
-// reserve files.
+// reserve files. The package also describes the whole reserve of disk space, which package node keeps.
 package ballast
 
 import (

@@ -1,5 +1,41 @@
 package ballast
 
+import (
+	"context"
+	"time"
+
+	"github.com/musterhq/muster/event"
+)
+
+// Hooks adapt a node's reserve to a state machine. Package node has those for a program's own machine, and the
+// server has those for its store. Any goroutine may call them.
+type Hooks struct {
+	Interval   time.Duration // between two checks of an idle member
+	BallastDir string        // in the data directory
+
+	// Needs returns what the machine needs on the given disk, whose size is known.
+	Needs func(Space) Needs
+	// Written returns how many bytes the machine has written so far, besides the log. It may be nil.
+	Written func() int64
+	// Exempt reports whether a command may use the reserve. For a client of the server, fair.Request.Growth says that.
+	Exempt func(ctx context.Context) bool
+	// Checked is called after each check, and starts to free space if that is necessary. It must not block.
+	Checked func()
+	// Refuse returns the error for a command that would use the reserve.
+	Refuse func(ctx context.Context, size int64) error
+	// IsShort finds out whether a voter that has refused wire.Room lacks room. ask sends a request to that voter; see
+	// muster.Node.Ask. IsShort may be nil.
+	IsShort func(ask func(request []byte) ([]byte, error)) bool
+	// Why returns reasons for muster.Node.Why. It may be nil.
+	Why func() []event.Reason
+}
+
+// State is the result of a check of the disks.
+type State struct {
+	Space       // on this member
+	Spared bool // this member lacks room or soon will, but the others can commit commands without it
+}
+
 // Space is one measurement of a member's disk, and of the reserve that the member must keep on it.
 type Space struct {
 	Total Amount // zero bytes: unknown; zero inodes: the file system has no such limit

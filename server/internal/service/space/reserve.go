@@ -13,9 +13,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/kv"
-	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wait"
@@ -25,7 +23,7 @@ import (
 
 // Node has the methods of private.Node that a [Reserve] needs besides those of [service.Node].
 type Node interface {
-	Disk() node.DiskState
+	Disk() ballast.State
 	CheckDisk(ctx context.Context) error
 	ReleaseBallast(ctx context.Context)
 	AwaitRoom(ctx context.Context, first time.Time) bool
@@ -54,8 +52,8 @@ type Reserve struct {
 	// Each task has its own goroutine, so that a task that waits for the disk doesn't block the others.
 	checks, snapshots, reclaims, yields *wait.Task
 
-	last     node.DiskState // at the end of the last run of check, which alone uses it
-	failedAt time.Time      // when check last failed to raise the alarm
+	last     ballast.State // at the end of the last run of check, which alone uses it
+	failedAt time.Time     // when check last failed to raise the alarm
 }
 
 // alarm is the state of the alarm NOSPACE for this member's disk.
@@ -82,7 +80,7 @@ const (
 )
 
 // NewReserve returns the reserve for a store, and the hooks with which the store's node must be started.
-func NewReserve(store *kv.Store) (*Reserve, *node.ReserveHooks) {
+func NewReserve(store *kv.Store) (*Reserve, *ballast.Hooks) {
 	r := &Reserve{store: store}
 	r.alarm.Store(&alarm{})
 	r.reclaimed.Store(&reclaimResult{})
@@ -90,18 +88,13 @@ func NewReserve(store *kv.Store) (*Reserve, *node.ReserveHooks) {
 	r.snapshots = wait.NewTask(r.snapshot, 0, 10*time.Millisecond)
 	r.reclaims = wait.NewTask(r.reclaim, 0, 10*time.Millisecond)
 	r.yields = wait.NewTask(r.yield, 0, 10*time.Millisecond)
-	return r, &node.ReserveHooks{
+	return r, &ballast.Hooks{
 		Interval:   checkInterval,
 		BallastDir: ballast.ServerDir,
 		Needs:      r.needs,
 		Written:    store.Written,
 		Checked:    r.checks.Wake,
-		Growth: func(_ context.Context, client *fair.Request, _ int64) int64 {
-			if client == nil {
-				return 0 // the commands of services keep the cluster running
-			}
-			return client.Growth
-		},
+		Exempt:     func(context.Context) bool { return true }, // the commands of services keep the cluster running
 		Refuse: func(ctx context.Context, _ int64) error {
 			_ = r.checks.Await(ctx) // a client that is refused should find the alarm raised
 			return kv.ErrNoSpace
@@ -273,7 +266,7 @@ func (r *Reserve) check(ctx context.Context) {
 }
 
 // setAlarm raises or clears this member's alarm NOSPACE, and updates a.
-func (r *Reserve) setAlarm(ctx context.Context, d node.DiskState, a *alarm) {
+func (r *Reserve) setAlarm(ctx context.Context, d ballast.State, a *alarm) {
 	g, have := r.m.Node.Glance(), d.Headroom()
 	if !a.raised {
 		a.member, a.lowest, a.disarmed = g.KnownAs(), have, false

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/kv"
-	"github.com/musterhq/muster/internal/node"
+	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
@@ -139,7 +139,7 @@ func (r *Reserve) reclaimIsRequested() bool {
 // A member that is short of space normally doesn't if it is spared, because the puts of the others would keep coming
 // and consume the reserve. The exception is a member that recently kept compacted history for a pending backup: an
 // outage of the backup target should not put it out of service.
-func (r *Reserve) mustReclaim(d node.DiskState) bool {
+func (r *Reserve) mustReclaim(d ballast.State) bool {
 	return d.Short() && (!d.Spared || time.Since(time.Unix(0, r.heldAt.Load())) < reclaimRetry)
 }
 

@@ -38,7 +38,7 @@ func storeNeeds(files kv.Files, disk amount) ballast.Needs {
 	return needs
 }
 
-// needs implements node.ReserveHooks.Needs.
+// needs implements ballast.Hooks.Needs.
 func (r *Reserve) needs(s ballast.Space) ballast.Needs {
 	s.Needs = storeNeeds(r.store.Files(), s.Total)
 	a := r.alarm.Load()
