@@ -68,7 +68,7 @@ func (f *Formation) dynamicFounders() (_ []founder, problems []event.Reason) {
 }
 
 // notMutuallyVisible explains why too few eligible nodes can reach each other. If some peers have only just appeared,
-// it returns a whyFirstAnswer problem for each. Otherwise it says which nodes can't reach each other.
+// it returns a reason to wait for each. Otherwise it says which nodes can't reach each other.
 func (f *Formation) notMutuallyVisible(eligible []*peer) []event.Reason {
 	var problems []event.Reason
 	for _, p := range eligible {

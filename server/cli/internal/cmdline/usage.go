@@ -27,7 +27,8 @@ func Args(least, most int) cobra.PositionalArgs {
 }
 
 // ArgsOf returns a validator for the positional arguments of a usage line, such as "get KEY [END]". Each word after the
-// command's name is one argument, up to the first flag. Brackets mark an optional argument.
+// command's name is one argument, up to the first flag. Brackets mark an optional argument. A repeated argument
+// ("KEY...") counts as one, so such a command must set Args itself.
 func ArgsOf(use string) cobra.PositionalArgs {
 	use, _, _ = strings.Cut(strings.ReplaceAll(use, " [-", " -"), " -")
 	most := strings.Count(use, " ")

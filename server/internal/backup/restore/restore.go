@@ -175,8 +175,8 @@ func (j *job) prepare(files string) (index uint64, err error) {
 // create creates the restored node's data directory. The callback must write the restored store to an empty directory
 // and return its log index. By then, j.id must be set.
 //
-// Restored nodes form a cluster only if their log indexes and IDs match. Different releases may restore them, so a
-// [Source] must never change how it computes those two values.
+// Restored nodes form a cluster only if their log indexes and IDs match. If a release changes how a [Source] computes
+// either value, its changelog must say that all nodes have to be restored with the same release.
 func (j *job) create(ctx context.Context, write func(files string) (uint64, error)) error {
 	if err := ctx.Err(); err != nil {
 		return err

@@ -262,7 +262,10 @@ func (s *Server) OnBehalf(ctx context.Context) context.Context {
 	if name := s.certificateUser(ctx, md); name != "" && len(tokenOf(md)) == 0 {
 		out.Set(delegatedUserKey, s.secret, name)
 	}
-	return gateway.Forward(metadata.NewOutgoingContext(ctx, out)) // etcd's client shares a watch stream among equal metadata
+	// Add the origin here, although the connection adds it too. The cleanup after a canceled Lock or Campaign has only
+	// this metadata, and would otherwise get an audit record of its own. Also, etcd's client shares a watch stream among
+	// calls with equal metadata.
+	return gateway.Forward(metadata.NewOutgoingContext(ctx, out))
 }
 
 func (s *Server) delegatedUser(md metadata.MD) (name string, ok bool) {
