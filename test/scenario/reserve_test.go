@@ -1,6 +1,7 @@
 package scenario_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -19,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/ballast"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -251,6 +253,39 @@ func TestVoterThatHangsHardlyDelaysACheck(t *testing.T) {
 		if err := private.NodeOf(c.Member("n1").Node).CheckDisk(ctx); err != nil || time.Since(start) > 300*time.Millisecond {
 			t.Errorf("got %v after %v", err, time.Since(start))
 		}
+	})
+}
+
+// fewInodes is a file system with a given number of free inodes.
+type fewInodes struct {
+	fsys.FS
+	free *atomic.Uint64
+}
+
+func (f fewInodes) Usage(string) (fsys.Usage, error) {
+	return fsys.Usage{Free: 1 << 40, Total: 1 << 40, FreeInodes: f.free.Load(), Inodes: 10_000}, nil
+}
+
+// A snapshot and a new log file each need inodes, however many bytes are free.
+func TestCommandsAreRefusedWhileInodesAreShort(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		var free atomic.Uint64
+		free.Store(5000)
+		c := &smallDisks{t: t, Cluster: startCluster(t, mustertest.Options{
+			Machine: func(string) statemachine.Machine { return statemachine.InMemory(new(heap)) },
+			Config: func(_ string, cfg *muster.Config) {
+				options := private.Options(cfg)
+				options.FS = fewInodes{cmp.Or(options.FS, fsys.OS), &free}
+			},
+		})}
+		c.want(t.Context(), "x", nil)
+		free.Store(3)
+		c.want(t.Context(), "x", muster.ErrDiskFull)
+		if !why(c.Member("n1"), "disk_reserve", "no free inodes") {
+			t.Errorf("the reasons don't mention inodes: %v", c.Member("n1").Why())
+		}
+		free.Store(5000) // the operator deletes the files of another program
+		c.want(t.Context(), "x", nil)
 	})
 }
 

@@ -281,6 +281,7 @@ var followedElsewhere = map[string]string{
 	"test/scenario TestChangedApplyIsRefused":                          "ReplayDiffersStopped",
 	"test/scenario TestOnlyAChangedProgramIsRefused":                   "ReplayDiffers",
 	"test/scenario TestStateThatFillsTheDisksCanBeDeleted":             "DiskReserveSnapshot",
+	"test/scenario TestCommandsAreRefusedWhileInodesAreShort":          "DiskReserveFewInodes",
 	"test/scenario TestCorrectedProgramRecoversFromFullDisks":          "DiskReserveUnsavable",
 	"test/scenario TestSlowTransferUnderLoadFitsTheDisks":              "DiskReserveSending",
 	"test/process TestOrchestratorStopsNoTask":                         "RefusedProgram",
