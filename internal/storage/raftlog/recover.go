@@ -289,7 +289,8 @@ func (l *Log) continueAfter(chain []link, s scanner, numbers []uint32) error {
 	if err := l.startSegment(newest.seg.number+1, s.seq, b, copied); err != nil {
 		return err
 	}
-	if err := l.writeSummary(false); err != nil {
+	// If the copies take several records, only the summary file can show that the last ones were cut off.
+	if err := l.writeSummary(l.w.seq > s.seq+1); err != nil {
 		return err
 	}
 	// Delete old segments last, once the hard state and the copied entries are durable in the new segment.

@@ -168,3 +168,29 @@ func TestReadOfADeletedShortSegment(t *testing.T) {
 	}
 	must(t, l.Close())
 }
+
+// A repair can't read past damage within a record, so a merge must not put all entries into one.
+func TestBadSectorInMergedSegmentsLosesFewEntries(t *testing.T) {
+	fs, next := crashfs.New(), uint64(1)
+	for term := uint64(1); term <= 8; term++ {
+		l := open(t, Options{FS: fs})
+		for range 500 {
+			must(t, l.Append([]Batch{{Entries: run(next, term, 1, 100), HardState: hard(term, 1, next), Sync: true}}))
+			next++
+		}
+		must(t, l.Close())
+	}
+	must(t, open(t, Options{FS: fs}).Close())
+	names, _ := segments(fs)
+	if len(names) > 2 {
+		t.Fatalf("the segments were not merged: %v", names)
+	}
+	b, _ := fs.ReadFile(dir + "/" + names[0])
+	clear(b[4096:4608])
+	must(t, fs.WriteFile(dir+"/"+names[0], b))
+	r, err := ReadRemains(fs, dir)
+	must(t, err)
+	if got := r.Reach(100, Intact); got != next-1 {
+		t.Errorf("the entries after 100 are intact up to %d, want %d", got, next-1)
+	}
+}

@@ -204,21 +204,40 @@ func (l *Log) rotate() error {
 	return l.updateSummary(true) // only the summary can show that the newest segment is lost
 }
 
-// startSegment creates a segment and makes it the current one. The first record gets sequence number seq. It holds b,
-// the hard state, and a copy of the given entries, which must be the last ones in the log.
+// copiedRecord is the size in bytes at which startSegment begins a further record for copied entries. Damage can make the
+// rest of its record unreadable, so one large record would let a bad sector destroy all the entries after it.
+const copiedRecord = 1 << 10
+
+// startSegment creates a segment and makes it the current one. The first record gets sequence number seq. It holds b and
+// the hard state. A copy of the given entries follows; they must be the last ones in the log.
 func (l *Log) startSegment(number uint32, seq uint64, b begin, entries []*raftpb.Entry) error {
 	l.buf = appendBegin(beginRecord(appendFileHeader(l.buf[:0])), b)
 	// Each segment repeats the hard state, so that deleting older ones never loses the term or the vote.
 	if l.x.hard != nil {
 		l.buf = appendHardState(l.buf, l.x.hard)
 	}
+	// All earlier bytes count as synced in each record, because the file is renamed into place only after a sync.
+	at := fileHeader // start of the unfinished record
+	seal := func() {
+		l.buf = sealRecord(l.buf, at, header{segment: number, seq: seq, offset: int64(at), synced: int64(at)})
+		at, seq = len(l.buf), seq+1
+	}
 	locs := make([]location, len(entries))
 	for i, e := range entries {
+		if len(l.buf)-at >= copiedRecord {
+			seal()
+			l.buf = beginRecord(l.buf)
+		}
 		locs[i] = locate(e, number, int64(len(l.buf)))
 		l.buf = appendEntry(l.buf, e)
 	}
-	// The file header counts as synced, because the file is renamed into place only after a sync.
-	l.buf = sealRecord(l.buf, fileHeader, header{segment: number, seq: seq, offset: fileHeader, synced: fileHeader})
+	if at > fileHeader { // a last record shows that the entries were synced, and keeps the hard state apart from them
+		seal()
+		if l.buf = beginRecord(l.buf); l.x.hard != nil {
+			l.buf = appendHardState(l.buf, l.x.hard)
+		}
+	}
+	seal()
 	end := int64(len(l.buf))
 	path := filepath.Join(l.dir, segmentName(number))
 	f, err := l.createFile(path, l.buf)
@@ -228,7 +247,7 @@ func (l *Log) startSegment(number uint32, seq uint64, b begin, entries []*raftpb
 	l.limitBuffer()
 	seg := l.newSegment(number, path, f, end)
 	seg.end.Store(end)
-	l.w = writer{seg: seg, start: end, off: end, synced: end, seq: seq + 1}
+	l.w = writer{seg: seg, start: end, off: end, synced: end, seq: seq}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	copy(l.x.locs[len(l.x.locs)-len(locs):], locs)
