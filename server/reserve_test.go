@@ -480,3 +480,17 @@ func TestPutsThatKeepTheirValuesLeaveTheReserve(t *testing.T) {
 		}
 	})
 }
+
+// A put must not be refused while no alarm is raised, and `muster why` has nothing to say.
+func TestLargePutsFitOnSmallDisks(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		hosts := c.Found(5, func(h *servertest.Host) { h.SetCapacity(16<<20, 0) })
+		client := etcdClientOf(t, c, hosts[0])
+		for i := range 3 {
+			time.Sleep(2 * time.Second)
+			if err := putRandom(t.Context(), client, fmt.Sprint("k", i), 1400_000); err != nil {
+				t.Errorf("put %d: %v", i, err)
+			}
+		}
+	})
+}

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"math"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -50,6 +51,7 @@ type reserveState struct {
 	own       diskRoom
 	limiting  diskRoom       // the disk that must have room for a command
 	refuses   bool           // limiting is short, and waiting won't help
+	lasting   bool           // the previous check has refused commands too
 	tight     bool           // on this member or a voter
 	roomiest  cluster.NodeID // the other voter with the most room, or 0 if none has room
 	members   int64          // number of members, each of which admits commands
@@ -124,16 +126,20 @@ func (r *reserve) admit(ctx context.Context, client *fair.Request, size int64) (
 		if growth == 0 || client == nil && r.Exempt(ctx) {
 			return 0, nil
 		}
-		// Each member may admit a command of this size before the next check, and each command takes space in both the
-		// log and the state.
-		room := 2 * growth * st.members
+		// A command takes space in both the log and the state, and each member may admit one of this size before the next
+		// check. The server counts only its own put: as in etcd, the put that crosses the limit raises the alarm.
+		room := 2 * growth
+		if client == nil {
+			room *= st.members
+		}
 		if others := r.inFlight.Add(growth) - growth; !d.short() && !d.lacks(room) && others < left {
 			return growth, nil
 		}
 		r.done(growth)
 		// Refuse only after a new check, because space may just have been freed. For a large command, the voters must
-		// also have tried to make room.
-		if checked && (st.refuses || d.lacks(room) && st.wanted >= room) {
+		// also have tried to make room. During a lasting shortage, refuse a program at once: it may retry in a loop,
+		// and each check asks all voters.
+		if st.lasting && client == nil || checked && (st.refuses || d.lacks(room) && st.wanted >= room) {
 			return 0, r.Refuse(ctx, size)
 		}
 		if d.lacks(room) {
@@ -224,6 +230,7 @@ func (r *reserve) check(ctx context.Context) {
 		}
 		st.written, st.connects = written, connects
 		st.decide(r.askVoters(ctx, st.own, st.wanted))
+		st.lasting = st.refuses && last.refuses
 		st.members = int64(len(r.n.live.View().Membership.Members))
 	}
 	r.state.Store(&st)
@@ -246,6 +253,13 @@ func (r *reserve) check(ctx context.Context) {
 func (r *reserve) stepDown(ctx context.Context) {
 	st := r.state.Load()
 	if !st.Spared || !st.NearlyFull() || st.roomiest == 0 || !r.n.leads(r.n.live.View()) {
+		return
+	}
+	// The new leader would return leadership to a preferred zone at once.
+	status := r.n.Status()
+	to, _ := status.Member(st.roomiest)
+	zones := status.Policy.Or(r.n.cfg.Policy).LeaderZones
+	if own := slices.Index(zones, status.Self.Zone); own >= 0 && !slices.Contains(zones[:own+1], to.Zone) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*r.n.live.ElectionTimeout)

@@ -256,6 +256,43 @@ func TestVoterThatHangsHardlyDelaysACheck(t *testing.T) {
 	})
 }
 
+// A program may retry a refused command in a loop, and each check of the disks asks all voters.
+func TestLastingShortageIsRefusedWithoutACheck(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := startOnSmallDisks(t, false, map[string]int64{"n1": 64, "n2": 64, "n3": 64})
+		for _, foreign := range c.foreign {
+			foreign.Store(61 << 20)
+		}
+		c.want(t.Context(), "x", muster.ErrDiskFull)
+		c.delay.Store("n3", 3*time.Second)
+		time.Sleep(10 * time.Second)
+		start := time.Now()
+		if _, err := c.Member("n1").Propose(t.Context(), []byte("x")); !errors.Is(err, muster.ErrDiskFull) || time.Since(start) > 0 {
+			t.Errorf("got %v after %v", err, time.Since(start))
+		}
+	})
+}
+
+// The new leader would return leadership at once, again and again.
+func TestLeaderInThePreferredZoneDoesNotStepDown(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		var taken atomic.Int64 // on the disk of n1
+		c := startCluster(t, mustertest.Options{Config: func(name string, cfg *muster.Config) {
+			cfg.Zone, cfg.Policy.LeaderZones = name, []string{"n1"}
+			if name == "n1" {
+				cfg.DiskSpace = func() (int64, int64, error) { return 1<<30 - taken.Load(), 100 << 30, nil }
+			}
+		}})
+		time.Sleep(time.Minute)
+		before := c.Member("n2").Status().Term
+		taken.Store(1<<30 - 1<<20)
+		time.Sleep(time.Minute)
+		if elections := c.Member("n2").Status().Term - before; elections > 0 {
+			t.Errorf("%d elections", elections)
+		}
+	})
+}
+
 // fewInodes is a file system with a given number of free inodes.
 type fewInodes struct {
 	fsys.FS
