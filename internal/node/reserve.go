@@ -50,13 +50,13 @@ type reserveState struct {
 	ballast.State
 	own       diskRoom
 	limiting  diskRoom       // the disk that must have room for a command
-	refuses   bool           // limiting is short, and waiting won't help
+	refuses   bool           // the limiting disk is short, and no voter is about to free space
 	lasting   bool           // the previous check has refused commands too
-	tight     bool           // on this member or a voter
+	tight     bool           // this member or a voter has little room
 	roomiest  cluster.NodeID // the other voter with the most room, or 0 if none has room
 	members   int64          // number of members, each of which admits commands
 	written   int64          // reserve.written before the voters were asked
-	connects  int64          // likewise
+	connects  int64          // reserve.connects at that time
 	allowance int64          // bytes that may be written until they are asked again
 	wanted    int64          // bytes of room that they were asked to make
 }
@@ -220,7 +220,7 @@ func (r *reserve) check(ctx context.Context) {
 	st.own = r.roomIn(st.Space)
 
 	// 2. Ask the voters, unless the cluster is idle and has enough room. That may take a while, and commands could use
-	// up the reserve meanwhile. So if this member has just run short, they wait for the result.
+	// up the reserve meanwhile. So if this member has just run short, commands wait for the result.
 	changed := written-last.written > min(64<<10, last.allowance/2) || connects != last.connects
 	if changed || st.wanted > 0 || last.tight || st.own.tight() || st.own.allowance() < last.allowance/2 {
 		if st.own.short() && !last.own.short() {

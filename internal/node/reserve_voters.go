@@ -79,7 +79,8 @@ func (st *reserveState) decide(voters []diskRoom, needed int) {
 			}
 		}
 	}
-	// An undecided voter holds only its own commands. It may see room on a voter that this member can't reach.
+	// An undecided voter delays only the commands that are proposed on it. It may see room on a voter that this member
+	// can't reach.
 	if st.limiting.short() && !decided && !(isVoter && st.own.short()) {
 		st.limiting = diskRoom{RoomReply: plenty}
 	}
@@ -161,8 +162,8 @@ func (r *reserve) ask(ctx context.Context, addr string, id cluster.NodeID, own d
 	if err != nil {
 		return nil
 	}
-	// A server of release 0.6.0 refuses the request. If it lacks room and no quorum has any, it stops all writes with
-	// its alarm. So its space matters here only if this member lacks room too, and must know whether it is spared.
+	// A server of release 0.6.0 refuses the request, and stops all writes with its alarm if no quorum has room. So that
+	// server's space matters here only if this member lacks room too, and must know whether the others can commit alone.
 	ask := func(request []byte) ([]byte, error) { return r.n.Ask(ctx, id, request) }
 	if resp.Room == nil && own.short() && r.IsShort != nil && r.IsShort(ask) {
 		return &wire.RoomReply{Needed: 1, Margin: own.Margin, Undecided: true}

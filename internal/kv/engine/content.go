@@ -44,7 +44,7 @@ func (d *Database) MinContent(m *pebble.Metrics) (n int64) {
 	if history, ok := d.historyBound(m); ok && st.Journal.Version == 0 {
 		n = max(0, LiveBytes(m)-Garbage(m)+d.Unflushed.Load()-history)
 	}
-	if c := d.content.Load(); c != nil && c.compacted == st.Compacted { // only a compaction reduces the content
+	if c := d.content.Load(); c != nil && c.compacted == st.Compacted { // so revoked leases count until the next compaction
 		n = max(n, c.bytes)
 	}
 	return n

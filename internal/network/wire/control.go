@@ -77,7 +77,7 @@ type RoomReply struct {
 
 	Spendable int64 `json:"spendable,omitempty"`  // the part of Needed that one large command may take
 	FewInodes bool  `json:"few_inodes,omitempty"` // inodes are scarcer than bytes, and Available is lowered to match
-	Undecided bool  `json:"undecided,omitempty"`  // if the member is short, it may yet free space or be spared
+	Undecided bool  `json:"undecided,omitempty"`  // if the member is short, it may yet free space, or find that the others have room
 }
 
 // StateHash is the sender's state machine hash at a [HashPoint], a log index at which every member hashes its state. In
