@@ -135,7 +135,7 @@ func (s *Server) clusterWait(m *memberState, a *admission) (left time.Duration, 
 	}
 	// If etcd's Go client has other endpoints, it loses only a moment here. If not, its attempts together last for the
 	// whole grace period. A call that is close to its deadline doesn't wait, and its last attempt learns what the node
-	// waits for.
+	// waits for. The node can't see the client's endpoints, so each attempt costs it the CPU time of a call.
 	limit := grace / goClientAttempts
 	if deadline, ok := a.ctx.Deadline(); ok && time.Until(deadline) < 4*limit {
 		return 0, time.Until(deadline) > 2*goClientPause

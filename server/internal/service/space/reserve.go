@@ -56,7 +56,8 @@ type Reserve struct {
 	failedAt time.Time     // when check last failed to raise the alarm
 }
 
-// alarm is the state of the alarm NOSPACE for this member's disk.
+// alarm is the state of the alarm NOSPACE for this member's disk. It is not stored, so a member whose disk was freed
+// while it was stopped can't tell its alarm from an operator's or the quota's, and leaves it raised.
 type alarm struct {
 	member   cluster.NodeID
 	refuses  bool   // this member lacks room, isn't spared, and has tried to free space
