@@ -111,7 +111,7 @@ func TestStalledDownloadKeepsNoSnapshotOnDisk(t *testing.T) {
 			t.Error("the download's snapshot is still on disk after five minutes")
 		}
 		close(response.resume)
-		if r := <-aborted; r != http.ErrAbortHandler { //nolint:errorlint // net/http compares it in the same way
+		if r := <-aborted; r != http.ErrAbortHandler {
 			t.Errorf("the handler has ended with %v, want an aborted response", r)
 		}
 	})

@@ -122,7 +122,7 @@ func TestLeaseFollower(t *testing.T) {
 	}
 	_, err := d.Apply(d.index, entries)
 	must(t, err)
-	want := []leaseNotice{{"gone", Lease{ID: 7}}, {"granted", Lease{ID: 7, TTL: 50}}, {"checkpointed", Lease{7, 50, 40}}}
+	want := []leaseNotice{{"gone", Lease{ID: 7}}, {"granted", Lease{ID: 7, TTL: 50}}, {"checkpointed", Lease{ID: 7, TTL: 50, Remaining: 40}}}
 	if !slices.Equal(f.log, want) {
 		t.Errorf("notifications %v, want %v", f.log, want)
 	}
