@@ -2,12 +2,9 @@ package space
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
@@ -18,7 +15,6 @@ import (
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
-	"github.com/musterhq/muster/server/internal/service/maintenance"
 )
 
 // Node has the methods of private.Node that a [Reserve] needs besides those of [service.Node].
@@ -33,7 +29,8 @@ type Node interface {
 
 // Reserve adapts the node's reserve of disk space to the store. The node measures the disks, and refuses puts if no
 // quorum has room. Reserve tells the node what deletes and compactions need (reserve_space.go), frees the space of
-// compacted history (reserve_reclaim.go), and raises the alarm NOSPACE, as etcd does, for as long as puts are refused.
+// compacted history (reserve_reclaim.go), and raises the alarm NOSPACE for as long as puts are refused
+// (reserve_alarm.go).
 type Reserve struct {
 	store *kv.Store
 	m     *service.Member // set by Attach, as is Node
@@ -54,16 +51,6 @@ type Reserve struct {
 
 	last     ballast.State // at the end of the last run of check, which alone uses it
 	failedAt time.Time     // when check last failed to raise the alarm
-}
-
-// alarm is the state of the alarm NOSPACE for this member's disk. It is not stored, so a member whose disk was freed
-// while it was stopped can't tell its alarm from an operator's or the quota's, and leaves it raised.
-type alarm struct {
-	member   cluster.NodeID
-	refuses  bool   // this member lacks room, isn't spared, and has tried to free space
-	raised   bool   // by this member, because of its disk
-	disarmed bool   // an operator has cleared the alarm before the space was free
-	lowest   amount // the least headroom since the alarm was raised
 }
 
 const (
@@ -264,40 +251,4 @@ func (r *Reserve) check(ctx context.Context) {
 	r.setAlarm(ctx, d, &a)
 	r.alarm.Store(&a)
 	r.last = d
-}
-
-// setAlarm raises or clears this member's alarm NOSPACE, and updates a.
-func (r *Reserve) setAlarm(ctx context.Context, d ballast.State, a *alarm) {
-	g, have := r.m.Node.Glance(), d.Headroom()
-	if !a.raised {
-		a.member, a.lowest, a.disarmed = g.KnownAs(), have, false
-	}
-	a.lowest = amount{Bytes: min(a.lowest.Bytes, have.Bytes), Inodes: min(a.lowest.Inodes, have.Inodes)}
-	raised := r.isRaised(a.member)
-	if a.raised && raised { // the node may have measured before the alarm was raised
-		d.MinHeadroom = a.minHeadroom(d.Space)
-	}
-	a.refuses = d.Short() && d.LacksRoom() && !d.Spared
-	switch {
-	case g.Leader == 0:
-	case a.refuses:
-		a.raised, a.disarmed = true, a.disarmed || a.raised && !raised
-		if !raised && time.Since(r.failedAt) >= checkInterval {
-			r.alarm.Store(new(*a)) // for Refuses, because raising the alarm may take a while
-			if maintenance.RaiseAlarm(ctx, r.m, pb.AlarmType_NOSPACE, a.member); !r.isRaised(a.member) {
-				r.failedAt = time.Now()
-			}
-		}
-	case !raised:
-		a.raised = false
-	case a.raised && (d.Spared || !d.LacksRoom()):
-		a.raised = !maintenance.ClearAlarm(ctx, r.m, pb.AlarmType_NOSPACE, a.member)
-	}
-}
-
-// isRaised reports whether the store has the alarm NOSPACE for the given member.
-func (r *Reserve) isRaised(id cluster.NodeID) bool {
-	return slices.ContainsFunc(r.store.Alarms(), func(a *pb.AlarmMember) bool {
-		return a.GetAlarm() == pb.AlarmType_NOSPACE && a.GetMemberID() == uint64(id)
-	})
 }

@@ -1,0 +1,59 @@
+package space
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/storage/ballast"
+	"github.com/musterhq/muster/server/internal/service/maintenance"
+)
+
+// alarm is the state of the alarm NOSPACE for this member's disk. It is not stored, so a member whose disk was freed
+// while it was stopped can't tell its alarm from an operator's or the quota's, and leaves it raised.
+type alarm struct {
+	member   cluster.NodeID
+	refuses  bool   // this member lacks room, isn't spared, and has tried to free space
+	raised   bool   // by this member, because of its disk
+	disarmed bool   // an operator has cleared the alarm before the space was free
+	lowest   amount // the least headroom since the alarm was raised
+}
+
+// setAlarm raises or clears this member's alarm NOSPACE, and updates a.
+func (r *Reserve) setAlarm(ctx context.Context, d ballast.State, a *alarm) {
+	g, have := r.m.Node.Glance(), d.Headroom()
+	if !a.raised {
+		a.member, a.lowest, a.disarmed = g.KnownAs(), have, false
+	}
+	a.lowest = amount{Bytes: min(a.lowest.Bytes, have.Bytes), Inodes: min(a.lowest.Inodes, have.Inodes)}
+	raised := r.isRaised(a.member)
+	if a.raised && raised { // the node may have measured before the alarm was raised
+		d.MinHeadroom = a.minHeadroom(d.Space)
+	}
+	a.refuses = d.Short() && d.LacksRoom() && !d.Spared
+	switch {
+	case g.Leader == 0:
+	case a.refuses:
+		a.raised, a.disarmed = true, a.disarmed || a.raised && !raised
+		if !raised && time.Since(r.failedAt) >= checkInterval {
+			r.alarm.Store(new(*a)) // for Refuses, because raising the alarm may take a while
+			if maintenance.RaiseAlarm(ctx, r.m, pb.AlarmType_NOSPACE, a.member); !r.isRaised(a.member) {
+				r.failedAt = time.Now()
+			}
+		}
+	case !raised:
+		a.raised = false
+	case a.raised && (d.Spared || !d.LacksRoom()):
+		a.raised = !maintenance.ClearAlarm(ctx, r.m, pb.AlarmType_NOSPACE, a.member)
+	}
+}
+
+// isRaised reports whether the store has the alarm NOSPACE for the given member.
+func (r *Reserve) isRaised(id cluster.NodeID) bool {
+	return slices.ContainsFunc(r.store.Alarms(), func(a *pb.AlarmMember) bool {
+		return a.GetAlarm() == pb.AlarmType_NOSPACE && a.GetMemberID() == uint64(id)
+	})
+}
