@@ -412,6 +412,50 @@ func TestAlarmFollowsTheQuorum(t *testing.T) {
 	})
 }
 
+// An operator may stop a member in order to free or enlarge its disk. An alarm for another cause must stay.
+func TestRestartedMemberClearsOnlyItsDisksAlarm(t *testing.T) {
+	for _, size := range []int{1, 3} {
+		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+			hosts := c.Found(size, func(h *servertest.Host) { h.SetCapacity(40<<20, 0) })
+			client := etcdClientOf(t, c, hosts...)
+			wantPut := func(when string, want error) {
+				t.Helper()
+				time.Sleep(5 * time.Second)
+				if err := putRandom(t.Context(), client, "k", 1); !errors.Is(err, want) {
+					t.Fatalf("%d members, %s: got %v, want %v", size, when, err, want)
+				}
+			}
+			restartOnLargerDisks := func() {
+				for _, h := range hosts {
+					h.Kill()
+					h.SetCapacity(200<<20, 0)
+				}
+				for _, h := range hosts {
+					h.Launch()
+				}
+				c.WaitReady(hosts...)
+			}
+			wantPut("at first", nil)
+			for _, h := range hosts {
+				takeFreeSpace(t, h, false)
+			}
+			wantPut("on full disks", rpctypes.ErrNoSpace)
+			time.Sleep(time.Second)
+			restartOnLargerDisks()
+			wantPut("on larger disks", nil)
+
+			alarm := &pb.AlarmRequest{
+				Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: uint64(hosts[0].Server().Status().Self.ID),
+			}
+			if _, err := pb.NewMaintenanceClient(hosts[0].Conn()).Alarm(t.Context(), alarm); err != nil {
+				t.Fatal(err)
+			}
+			restartOnLargerDisks()
+			wantPut("with an operator's alarm", rpctypes.ErrNoSpace)
+		})
+	}
+}
+
 // Without further writes, Pebble has no reason to merge a few deletes into the tables that hold the values.
 func TestDefragmentFreesSpaceThatIsNotNeededYet(t *testing.T) {
 	depth.NoRace(t)

@@ -36,7 +36,10 @@ type Reserve struct {
 	m     *service.Member // set by Attach, as is Node
 	Node
 
-	alarm     atomic.Pointer[alarm]
+	alarm        atomic.Pointer[alarm]
+	alarmChanges wait.Changes
+	raisedBefore atomic.Bool // the next check takes over an alarm from before the start; see recordAlarm
+
 	reclaimed atomic.Pointer[reclaimResult]
 	requested atomic.Int64 // the compacted revision when Reclaim was last called with plenty of room
 	heldAt    atomic.Int64 // when backups last held much compacted history, in nanoseconds since 1970
@@ -118,6 +121,7 @@ func (r *Reserve) run(ctx context.Context) {
 	for _, t := range []*wait.Task{r.checks, r.snapshots, r.reclaims, r.yields} {
 		tasks.Go(func() { t.Loop(ctx) })
 	}
+	tasks.Go(func() { r.recordAlarm(ctx) })
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -250,5 +254,6 @@ func (r *Reserve) check(ctx context.Context) {
 	// 4. Raise or clear the alarm.
 	r.setAlarm(ctx, d, &a)
 	r.alarm.Store(&a)
+	r.alarmChanges.Notify()
 	r.last = d
 }

@@ -2,6 +2,8 @@ package space
 
 import (
 	"context"
+	"errors"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -9,11 +11,12 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/storage/ballast"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service/maintenance"
 )
 
-// alarm is the state of the alarm NOSPACE for this member's disk. It is not stored, so a member whose disk was freed
-// while it was stopped can't tell its alarm from an operator's or the quota's, and leaves it raised.
+// alarm is the state of the alarm NOSPACE for this member's disk.
 type alarm struct {
 	member   cluster.NodeID
 	refuses  bool   // this member lacks room, isn't spared, and has tried to free space
@@ -28,6 +31,7 @@ func (r *Reserve) setAlarm(ctx context.Context, d ballast.State, a *alarm) {
 	if !a.raised {
 		a.member, a.lowest, a.disarmed = g.KnownAs(), have, false
 	}
+	a.raised = r.raisedBefore.Swap(false) || a.raised
 	a.lowest = amount{Bytes: min(a.lowest.Bytes, have.Bytes), Inodes: min(a.lowest.Inodes, have.Inodes)}
 	raised := r.isRaised(a.member)
 	if a.raised && raised { // the node may have measured before the alarm was raised
@@ -56,4 +60,36 @@ func (r *Reserve) isRaised(id cluster.NodeID) bool {
 	return slices.ContainsFunc(r.store.Alarms(), func(a *pb.AlarmMember) bool {
 		return a.GetAlarm() == pb.AlarmType_NOSPACE && a.GetMemberID() == uint64(id)
 	})
+}
+
+// alarmFile is the name of an empty file in the data directory. It exists while this member has raised NOSPACE because of
+// its disk. Without it, a restarted member couldn't tell its alarm from the quota's or an operator's, which must stay.
+const alarmFile = "disk-alarm"
+
+// recordAlarm keeps alarmFile up to date until ctx ends. It first takes over the alarm that the file records.
+func (r *Reserve) recordAlarm(ctx context.Context) {
+	fs, path := r.m.Files(), filepath.Join(r.m.DataDir, alarmFile)
+	exists := func() bool {
+		_, err := fs.Stat(path)
+		return err == nil
+	}
+	recorded := exists()
+	if recorded {
+		if r.m.Node.Ready(ctx) != nil { // until then, the store may not show the alarm
+			return
+		}
+		r.raisedBefore.Store(true)
+		_ = r.checks.Await(ctx) // it fails only when the member stops
+	}
+	for r.alarmChanges.Await(ctx, wait.NoTimeout, func() bool { return r.alarm.Load().raised != recorded }) {
+		var err error
+		if recorded {
+			err = errors.Join(fs.Remove(path), fsys.SyncDir(fs, r.m.DataDir))
+		} else {
+			err = fsys.WriteFile(fs, path, func(fsys.File) error { return nil })
+		}
+		if recorded = exists(); err != nil {
+			_ = wait.Sleep(ctx, checkInterval) // the disk may be too full even for an empty file
+		}
+	}
 }
