@@ -33,6 +33,8 @@ var formats = []format{
 		"empty; only 0.6.0 wrote it, for `--store-format=1`; it is still obeyed"},
 	{"`requires-client-certs`", "1", "0.7.0", "0bac62f1", "server", "",
 		"the member starts with `--tls-ca` alone; 0.6.0 ignores it"},
+	{"`disk-alarm`", "1", "0.7.0", "75393cd7", "server/internal/service/space", "",
+		"empty; the member has raised NOSPACE because of its disk; 0.6.0 ignores it"},
 	{"`program`", "1", "0.6.0", "08ad45ed", "internal/storage/filekind", "",
 		"names the directory's program"},
 	{"`keyring`, trust record, cluster token", "1", "0.3.0", "26c7091", "internal/network/trust", "TokenPrefix",
