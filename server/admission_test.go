@@ -2,6 +2,7 @@ package server_test
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"strings"
@@ -10,7 +11,9 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster"
@@ -139,5 +142,30 @@ func TestWitnessRefusesRequestWhoseBodyArrivesAfterItHasJoined(t *testing.T) {
 		fmt.Fprint(sender, "{}")
 		sender.Close()
 		client.Wait()
+	})
+}
+
+// While writes are refused, only one member knows a new login token. With a cluster token, the gate meets that token
+// before the handler does, and must let etcd's client log in again too.
+func TestGateLetsAStreamWithAnotherMembersTokenBeReopened(t *testing.T) {
+	runLeaseTest(t, withToken(), func(lt *leaseTest) {
+		_, lt.dial = lt.certificate("root")
+		lt.enableAuth()
+		leader, followers := lt.Leader(), lt.Followers()
+		lt.must(nil, leader.Server().Node().SetPolicy(lt.t.Context(), map[string]string{"min-copies": "3"}, ""))
+		followers[0].Kill()
+		time.Sleep(10 * time.Second)
+		noCertificate := &tls.Config{InsecureSkipVerify: true}
+		ctx, err := lt.login(lt.Dial(leader.ClientAddr(), noCertificate), "ann")
+		lt.must(nil, err)
+		ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataClientAPIVersionKey, "3.6")
+		watches := pb.NewWatchClient(lt.Dial(followers[1].ClientAddr(), noCertificate))
+		if err := createWatch(ctx, watches); status.Code(err) != codes.Unavailable {
+			lt.t.Errorf("got %v, want Unavailable", err)
+		}
+		time.Sleep(10 * time.Minute) // a client with a fixed token must not retry for ever
+		if err := createWatch(ctx, watches); status.Code(err) != codes.Unauthenticated {
+			lt.t.Errorf("with an old token: got %v, want Unauthenticated", err)
+		}
 	})
 }

@@ -262,7 +262,13 @@ func (s *Server) WrongData(method string, rule route.Redirect) error {
 // review returns the error with which a gRPC call ends, given the error of its admission or its handler. The member's
 // state may have changed while the call was served.
 func (s *Server) review(a *admission, err error) error {
-	if _, sent := errors.AsType[redirectError](err); sent || !a.callerChecked || a.exempt {
+	if _, sent := errors.AsType[redirectError](err); sent || a.exempt {
+		return err
+	}
+	if !a.callerChecked { // the gate may have refused a login token that a new login would replace
+		if (a.isRenewal() || a.method == pb.Watch_Watch_FullMethodName) && s.awaitNewLogin(a.ctx, err) {
+			return reopenError{"can't open the stream now", err}
+		}
 		return err
 	}
 	unary, rule, changes := a.kind == unaryCall, a.rule.Redirect, a.rule.Audit == route.Change
