@@ -145,8 +145,9 @@ func TestWitnessRefusesRequestWhoseBodyArrivesAfterItHasJoined(t *testing.T) {
 	})
 }
 
-// While writes are refused, only one member knows a new login token. With a cluster token, the gate meets that token
-// before the handler does, and must let etcd's client log in again too.
+// While min-copies refuses writes, a new login token is valid only on the member that issued it. Another member must
+// refuse a watch with Unavailable, so that etcd's client logs in again. That also holds in a cluster with a cluster token,
+// where login tokens are checked before the handler runs.
 func TestGateLetsAStreamWithAnotherMembersTokenBeReopened(t *testing.T) {
 	runLeaseTest(t, withToken(), func(lt *leaseTest) {
 		_, lt.dial = lt.certificate("root")

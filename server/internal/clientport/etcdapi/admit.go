@@ -265,7 +265,9 @@ func (s *Server) review(a *admission, err error) error {
 	if _, sent := errors.AsType[redirectError](err); sent || a.exempt {
 		return err
 	}
-	if !a.callerChecked { // the gate may have refused a login token that a new login would replace
+	// The call was refused before its caller was accepted, so the steps below must not tell the caller about this member.
+	// If the cause is a login token that a new login would replace, the stream ends as it would in its handler.
+	if !a.callerChecked {
 		if (a.isRenewal() || a.method == pb.Watch_Watch_FullMethodName) && s.awaitNewLogin(a.ctx, err) {
 			return reopenError{"can't open the stream now", err}
 		}
