@@ -21,6 +21,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wording"
 )
@@ -52,8 +53,9 @@ func reason[F any](code, text, wayOut string) F {
 		firstMessage[code] = Reason{Text: text, WayOut: wayOut}
 	}
 	text, wayOut = cmp.Or(text, first.Text), cmp.Or(wayOut, first.WayOut)
+	severity, _ := reasoncode.Severity(code)
 	return function[F](text+wayOut, func(a *arguments) any {
-		return Reason{Code: code, Text: a.fill(text), WayOut: a.fill(wording.Expand(wayOut))}
+		return Reason{Code: code, Severity: event.Severity(severity), Text: a.fill(text), WayOut: a.fill(wording.Expand(wayOut))}
 	})
 }
 

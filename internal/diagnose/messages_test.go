@@ -147,7 +147,8 @@ func markdown(section []messages.Message) string {
 	codeOf := map[string]string{} // the first code in this section with each way out
 	for i, m := range section {
 		if i == 0 || m.Code != section[i-1].Code {
-			fmt.Fprintf(&b, "- `%s`\n", m.Code)
+			severity, _ := reasoncode.Severity(m.Code)
+			fmt.Fprintf(&b, "- `%s` (%s)\n", m.Code, severity)
 		}
 		if m.Text != "" && m.Text != noTLS && m.Text != stopped { // the section's introduction has these two
 			b.WriteString(wrapItem(m.Text))
@@ -249,7 +250,7 @@ func TestMessagesAreFilledIn(t *testing.T) {
 			},
 		},
 	} {
-		if c.got != c.want {
+		if c.got.Severity = ""; c.got != c.want {
 			t.Errorf("got %+v, want %+v", c.got, c.want)
 		}
 	}
@@ -269,6 +270,15 @@ func TestIsConflict(t *testing.T) {
 	for code := range firstMessage {
 		if got := IsConflict(Reason{Code: code}); got != strings.HasPrefix(code, "conflict_") {
 			t.Errorf("IsConflict(%s) = %v", code, got)
+		}
+	}
+}
+
+// A code that is missing from the table would count as critical, and stop every rolling restart.
+func TestEveryCodeHasASeverity(t *testing.T) {
+	for code := range firstMessage {
+		if _, known := reasoncode.Severity(code); !known {
+			t.Errorf("add %s to internal/reasoncode/severity.go", code)
 		}
 	}
 }

@@ -1,5 +1,5 @@
-// Package reasoncode has constants for the codes of reasons and refusals that other packages use. The remaining codes
-// are only in the tables of package diagnose.
+// Package reasoncode has the severity of each reason, and constants for the codes of reasons and refusals that other
+// packages use. Package diagnose has the texts.
 package reasoncode
 
 // These are values of event.Reason.Code, which don't change between releases. docs/reference/why.md lists all codes.

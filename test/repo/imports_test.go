@@ -23,7 +23,7 @@ var allowed = map[string]string{
 	"cluster":                  "internal/units internal/wording",
 	"pki":                      "",
 	"statemachine":             "",
-	"event":                    "cluster internal/units internal/wording",
+	"event":                    "cluster internal/reasoncode internal/units internal/wording",
 	"discovery":                small,
 	"internal/address":         "internal/textfile",
 	"internal/adminapi":        ". cluster event internal/elements internal/private",

@@ -181,7 +181,7 @@ func TestAlertsUseKnownReasons(t *testing.T) {
 	page := read(t, root+"docs/reference/why.md")
 	for _, m := range reasonCodes.FindAllStringSubmatch(read(t, alertsFile), -1) {
 		for code := range strings.SplitSeq(m[1], "|") {
-			if !strings.Contains(page, "\n- `"+code+"`\n") {
+			if !strings.Contains(page, "\n- `"+code+"` (") {
 				t.Errorf("%s is not a code in docs/reference/why.md", code)
 			}
 		}

@@ -33,6 +33,9 @@ func printReasons(w io.Writer, reasons []event.Reason, alsoFrom map[event.Reason
 			if len(same) > 1 {
 				text = "each of " + wording.List(collect(same, subject)) + merge(same, predicate)
 			}
+			if severity := same[0].Severity; severity != "" {
+				text += " [" + string(severity) + "]"
+			}
 			fmt.Fprintln(w, Wrap("  - ", "    ", text))
 		}
 		if len(texts) > 1 {

@@ -30,16 +30,16 @@ func TestReasonForSeveralMembersIsPrintedOnce(t *testing.T) {
 		slow("g"), slow("h"), diagnose.ChangePending(),
 	})
 	const want = `
-  - each of a and e is a standby, as intended: it is in zone west, and voter-zones is east
-  - f is a standby, as intended: it is in no zone, and voter-zones is east
+  - each of a and e is a standby, as intended: it is in zone west, and voter-zones is east [info]
+  - f is a standby, as intended: it is in no zone, and voter-zones is east [info]
       way out for each: to give votes to other zones, change voter-zones with 'muster policy set'
-  - b has not responded for 9s
-  - c has not responded for 5s
+  - b has not responded for 9s [critical]
+  - c has not responded for 5s [critical]
       way out for each: start it; if it runs, run 'muster why' there; if it is gone for good, run
         'muster remove b' or 'muster remove c'
-  - each of g and h has a slow disk: a write took too long a moment ago
+  - each of g and h has a slow disk: a write took too long a moment ago [info]
       way out: repair or replace the disk of each
-  - another change of the membership is in progress
+  - another change of the membership is in progress [info]
       way out: try again when it is done
 `
 	if got := strings.ReplaceAll(out.String(), "`", "'"); got != want {
