@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { checkLook, click, open, screenshot, see, valueField } from "./browser.js";
+import { checkLook, click, open, screenshot, see, seeEntries, valueField } from "./browser.js";
 import { eventually, newMembers } from "./members.js";
 
 const allUp = /Healthy|Available/; // "Available" if the machine is short of disk space
@@ -115,6 +115,21 @@ test("a cluster of three", async (t) => {
     await n1.kill();
     await click(page, "Review", "Save");
     await see(page, "dialog", "unknown whether the change was made");
+    await click(page, "Cancel", "Discard");
+  });
+
+  await t.test("replaces the messages of an outage when it is over", async () => {
+    await see(page, "#key-pane", "does not respond");
+    await n1.start();
+    await see(page, "#key-pane", "may be out of date");
+    await see(page, "#list-notice", "may be out of date");
+    const space = await open(t, n1, "#/space");
+    await see(space, "#space", "not available");
+    await n2.start();
+    await see(space, "#space", "Measured at");
+    await page.getByText("may be out of date").first().waitFor({ state: "detached" });
+    await see(page, "#key-pane pre", "last");
+    await seeEntries(page, ["a"]);
   });
 });
 

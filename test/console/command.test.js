@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { test } from "node:test";
-import { checkLook, open, screenshot, see } from "./browser.js";
+import { checkLook, click, open, screenshot, see } from "./browser.js";
 import { eventually, freeAddress, newMembers, newToken, program } from "./members.js";
 
 test("muster console opens a cluster that has a cluster token and no users", async (t) => {
@@ -26,8 +26,12 @@ test("muster console opens a cluster that has a cluster token and no users", asy
   await see(page, "#key-pane", "the value");
   for (const used of [link, page.url()]) assert.equal((await fetch(used)).status, 410);
 
+  await click(page, "Edit", "Review");
   command.kill("SIGINT");
   assert.deepEqual(await once(command, "exit"), [0, null]);
+  await click(page, "Save");
+  await see(page, "dialog", /session has ended.*run muster console again/);
+  await click(page, "Cancel");
   await see(page, "h1", "The session has ended");
   assert.ok(await page.locator("#key-pane").isHidden());
   await checkLook(page, "session-ended");

@@ -84,6 +84,59 @@ test("the key browser", async (t) => {
     assert.equal(await valueOf("new"), "hello");
   });
 
+  await t.test("reads the selected key again when it is clicked", async () => {
+    await openKey("app/version");
+    await m.put("app/version", "newer");
+    await page.click("#entries a[aria-current=true]");
+    await see(page, "#key-pane pre", "newer");
+    await see(page, "a:focus", "version");
+  });
+
+  await t.test("accepts the repeat of a write whose response was lost", async () => {
+    async function loseResponse(...buttons) {
+      const lose = (route) => route.fetch().then(() => route.abort());
+      await page.route("**/api/write", lose, { times: 1 });
+      await click(page, ...buttons);
+      await see(page, "dialog", "unknown whether the change was made");
+    }
+    await click(page, "New key");
+    await page.getByRole("textbox", { name: "Key" }).fill("lost");
+    await valueField(page).fill("created");
+    await loseResponse("Review", "Create");
+    await click(page, "Review", "Create");
+    await see(page, "#key-pane pre", "created");
+    await click(page, "Edit");
+    await valueField(page).fill("edited");
+    await loseResponse("Review", "Save");
+    await click(page, "Review", "Save");
+    await closed(page);
+    assert.equal((await m.get("lost")).version, "2");
+    await see(page, "#key-pane pre", "edited");
+    await loseResponse("Delete", "Delete");
+    await click(page, "Delete");
+    await closed(page);
+    await see(page, "#toast p", "deleted already");
+  });
+
+  await t.test("stores backslashes as typed, or as escapes on request", async () => {
+    for (const [before, buttons, after] of [
+      ["", [], "\\xff\n"],
+      ["", ["Read them as escapes"], "\xff\n"],
+      ["\r\n", ["Read them as escapes"], "\xff\r\n"],
+    ]) {
+      await m.put("typed", before);
+      await openKey("typed");
+      await page.reload();
+      await click(page, "Edit");
+      await valueField(page).fill("\\xff\n");
+      await see(page, "dialog", "Backslashes are stored as typed");
+      await checkLook(page, "backslash");
+      await click(page, ...buttons, "Review", "Save");
+      await closed(page);
+      assert.equal((await m.get("typed")).value.toString("latin1"), after);
+    }
+  });
+
   const html = "<img src=x onerror=alert(1)></pre><script>alert(1)</script>";
   for (const [name, value, shown] of [
     ["html", html, html],

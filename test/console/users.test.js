@@ -54,6 +54,9 @@ for (const tokens of ["simple", `jwt,sign-method=HS256,priv-key=${certificate("j
       await seeEntries(page, ["a/"]);
       await page.goto(`${m.url}/console#/keys?key=secret/x`);
       await see(page, "#key-pane", "Permission denied");
+      await see(page, "#count", "You may not read keys with this prefix");
+      await page.fill("#search", "docs/y");
+      await see(page, "#count", "No key has this prefix");
       await page.goto(`${m.url}/console#/locks`);
       await see(page, "#locks", /Permission denied.*role root/);
     });

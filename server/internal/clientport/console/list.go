@@ -29,6 +29,8 @@ type listResponse struct {
 	Entries []entry `json:"entries"`
 	Next    []byte  `json:"next"` // the first key of the next page; nil on the last page
 	Stale   bool    `json:"stale"`
+	// Readable says whether the user may read "all", "some" or "none" of the possible keys with the prefix.
+	Readable string `json:"readable"`
 }
 
 // entry is a key or a folder in a listing. A folder groups the keys that share the next path segment after the
@@ -52,9 +54,15 @@ func (c *Console) list(ctx context.Context, r listRequest) (listResponse, error)
 // listPage reads one page of keys and folders from the store. It seeks once for each entry, so its cost does not
 // depend on how many keys a folder has.
 func (c *Console) listPage(ctx context.Context, u user, r listRequest) (listResponse, error) {
-	resp, size := listResponse{Entries: []entry{}}, 0
-	rest := keyrange.Prefix(r.Prefix).Intersect(keyrange.Span{From: r.From})
-	for readable, _ := space.Permitted(u.auth, u.caller.Name); len(readable) > 0; {
+	resp, size := listResponse{Entries: []entry{}, Readable: "some"}, 0
+	all := keyrange.Prefix(r.Prefix)
+	readable, _ := space.Permitted(u.auth, u.caller.Name)
+	if readable = readable.Intersect(keyrange.Spans{all}); len(readable) == 0 {
+		resp.Readable = "none"
+	} else if readable.Contains(all) {
+		resp.Readable = "all"
+	}
+	for rest := all.Intersect(keyrange.Span{From: r.From}); len(readable) > 0; {
 		key, err := c.firstKey(ctx, rest.Intersect(readable[0]))
 		if err != nil {
 			return resp, err

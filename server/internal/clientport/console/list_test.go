@@ -102,6 +102,18 @@ func TestListSkipsTheKeysInFolders(t *testing.T) {
 	}
 }
 
+// An empty list means that there are no keys only if the user may read all of them.
+func TestListSaysWhetherThePrefixIsReadable(t *testing.T) {
+	s := newStore(t, nil)
+	u := s.addUser([]*authpb.Permission{{Key: []byte("a/"), RangeEnd: []byte("a0")}})
+	for prefix, want := range map[string]string{"": "some", "a": "some", "a/": "all", "a/b": "all", "b": "none"} {
+		page, err := (&Console{Store: s}).listPage(t.Context(), u, listRequest{Prefix: []byte(prefix)})
+		if err != nil || page.Readable != want {
+			t.Errorf("prefix %q: readable is %q, %v; want %q", prefix, page.Readable, err, want)
+		}
+	}
+}
+
 // A folder's name must not show either, unless the user may read a key in the folder.
 func TestListHasExactlyTheReadableKeys(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))

@@ -4,7 +4,6 @@ import * as api from "./api.js";
 import { field, showDialog } from "./dialog.js";
 import { button, byId, el, fill, notice } from "./dom.js";
 import { reload } from "./route.js";
-import { inSession } from "./session.js";
 
 /**
  * The result of the open sign-in dialog, which concurrent requests share.
@@ -62,7 +61,7 @@ export async function loadSession() {
     const session = await api.session();
     if (!session.user) fill(account);
     else if (api.hasToken()) fill(account, el("bdi", {}, session.user), button("Sign out", signOut));
-    else if (inSession) fill(account, el("bdi", {}, session.user), button("Switch user", signIn));
+    else if (api.inSession) fill(account, el("bdi", {}, session.user), button("Switch user", signIn));
     else fill(account, el("bdi", {}, `${session.user} (certificate)`), button("Switch user", signIn));
     return session;
   } catch (error) {

@@ -9,14 +9,19 @@
 const tokenItem = "muster-token";
 const timeoutMs = 60_000;
 
+/** Whether `muster console` serves this page. */
+export const inSession = /^\/session-\w{26}\//.test(location.pathname);
+
 export class RequestError extends Error {
   /**
    * @param {number} status
    * @param {string} message
+   * @param {boolean} ended Whether the session of `muster console` has ended.
    */
-  constructor(status, message) {
+  constructor(status, message, ended = false) {
     super(message);
     this.status = status;
+    this.ended = ended;
   }
 }
 
@@ -45,10 +50,16 @@ export const isConflict = (error) => error instanceof RequestError && error.stat
 export const isUnavailable = (error) => error instanceof RequestError && error.status >= 500;
 
 /**
+ * Reports whether `muster console` no longer serves this page.
+ * @param {unknown} error
+ */
+export const hasEnded = (error) => error instanceof RequestError && error.ended;
+
+/**
  * Returns the header that identifies a user who has signed in.
  * @returns {Record<string, string>}
  */
-export function authorization() {
+function authorization() {
   const token = sessionStorage.getItem(tokenItem);
   return token ? { Authorization: token } : {};
 }
@@ -70,12 +81,11 @@ function call(name, request, byteFields = [], ...signals) {
 }
 
 /**
- * Returns the response of a route under /v1/ that needs root. Without X-Requested-With, a refusal would make the
- * browser ask for a password.
+ * Returns the response to a GET request. Without X-Requested-With, a refusal would make the browser ask for a password.
  * @param {string} path
  * @param {AbortSignal} signal
  */
-export const getAsRoot = (path, signal) =>
+export const getJSON = (path, signal) =>
   send(path, { cache: "no-store", headers: { "X-Requested-With": "console", ...authorization() }, signal });
 
 /**
@@ -88,9 +98,12 @@ async function send(path, options, byteFields = []) {
   try {
     response = await fetch(path, options);
     body = await response.text();
-  } catch {
+  } catch (error) {
+    // If only a member fails, `muster console` responds with 502. A timeout is no TypeError.
+    if (inSession && error instanceof TypeError) throw new RequestError(503, "the session has ended", true);
     throw new RequestError(503, "the member does not respond");
   }
+  if (inSession && response.status === 410) throw new RequestError(410, "the session has ended", true);
   if (!response.ok) {
     const type = response.headers.get("Content-Type");
     if (type === "application/json") throw new RequestError(response.status, JSON.parse(body).error);
@@ -121,7 +134,7 @@ export const session = () => call("session", {}, ["from", "to"]);
  * @param {Bytes} prefix
  * @param {Bytes} from
  * @param {boolean} flat
- * @returns {Promise<{entries: Entry[], next: Bytes, stale: boolean}>}
+ * @returns {Promise<{entries: Entry[], next: Bytes, readable: "all" | "some" | "none", stale: boolean}>}
  */
 export const list = (prefix, from, flat) =>
   call("list", { prefix: btoa(prefix), from: btoa(from), flat }, ["key", "next"]);
@@ -162,17 +175,15 @@ export const table = (name, request, signal) => call(name, request, ["key", "val
 export const exists = (version) => version !== undefined && version.version !== "0";
 
 /**
- * Writes a key if it is still in the version that the user saw.
+ * Puts a key, or deletes it if value is undefined, if the key is still in the version that the user saw.
  * @param {Bytes} key
- * @param {Bytes} value
- * @param {Version} [seen]
+ * @param {Bytes | undefined} value
+ * @param {Version | undefined} seen
  */
-export const put = (key, value, seen) =>
-  call("write", { key: btoa(key), value: btoa(value), revision: exists(seen) ? seen?.revision : "0" });
-
-/**
- * Deletes a key if it is still in the version that the user saw.
- * @param {Bytes} key
- * @param {Version} seen
- */
-export const remove = (key, seen) => call("write", { key: btoa(key), delete: true, revision: seen.revision });
+export const write = (key, value, seen) =>
+  call("write", {
+    key: btoa(key),
+    value: btoa(value ?? ""),
+    delete: value === undefined,
+    revision: exists(seen) ? seen?.revision : "0",
+  });

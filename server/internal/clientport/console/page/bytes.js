@@ -104,6 +104,9 @@ export function parseEscaped(text) {
   });
 }
 
+/** The notation that can represent every value. */
+export const escaped = { name: "Escaped", format: escapeValue, parse: parseEscaped };
+
 /**
  * The ways to edit a value in a text field, simplest first. Text fields turn every line ending into
  * a line feed. The function format returns undefined if the notation can't represent the value.
@@ -116,7 +119,7 @@ export const notations = [
     format: (value) => (/(?<!\r)\n/.test(value) ? undefined : plainText(value.replaceAll("\r\n", "\n"))),
     parse: (text) => encode(text).replaceAll("\n", "\r\n"),
   },
-  { name: "Escaped", format: escapeValue, parse: parseEscaped },
+  escaped,
 ];
 
 /**

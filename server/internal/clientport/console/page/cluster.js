@@ -1,13 +1,13 @@
 // Polls the state of the cluster and shows it.
 
 import { signIn } from "./account.js";
-import { authorization, needsSignIn, RequestError } from "./api.js";
+import { getJSON, hasEnded, inSession, needsSignIn } from "./api.js";
 import { backupLine } from "./backups.js";
 import { button, byId, el, fact, fill, icon, notice, update } from "./dom.js";
 import { clock, number } from "./format.js";
 import { clusterHealth, committed, lagText, leaderOf, reasons, voters } from "./health.js";
 import { consoleLink, membersTable } from "./members.js";
-import { hasEnded, inSession, showEnded } from "./session.js";
+import { showEnded } from "./session.js";
 import { showEvents } from "./timeline.js";
 
 /** @import { View } from "./health.js" */
@@ -34,9 +34,9 @@ const requests = { sent: 0, shown: 0 };
 /** Starts to keep the cluster view and the badge in the top bar up to date. */
 export function watchCluster() {
   poll(statusIntervalMs, loadStatus, maxStatusRequests);
-  poll(detailsIntervalMs, async () => showEvents(await getJSON("v1/events")));
-  poll(detailsIntervalMs, async () => (disks = await getJSON("v1/disk?cluster=1")));
-  poll(detailsIntervalMs, async () => (backups = await getJSON("v1/backup").catch(() => undefined)));
+  poll(detailsIntervalMs, async () => showEvents(await get("v1/events")));
+  poll(detailsIntervalMs, async () => (disks = await get("v1/disk?cluster=1")));
+  poll(detailsIntervalMs, async () => (backups = await get("v1/backup").catch(() => undefined)));
 }
 
 /**
@@ -61,15 +61,7 @@ async function poll(intervalMs, load, maxInFlight = 1) {
 }
 
 /** @param {string} path */
-async function getJSON(path) {
-  const response = await fetch(path, {
-    cache: "no-store",
-    headers: authorization(),
-    signal: AbortSignal.timeout(timeoutMs),
-  });
-  if (!response.ok) throw new RequestError(response.status, `${path}: HTTP status ${response.status}`);
-  return response.json();
-}
+const get = (path) => getJSON(path, AbortSignal.timeout(timeoutMs));
 
 async function loadStatus() {
   const request = ++requests.sent;
@@ -89,7 +81,7 @@ async function loadStatus() {
     const leftMs = lastResponse.getTime() + silenceMs - graceMs - Date.now();
     silence = leftMs > 0 ? setTimeout(checkSilence, leftMs) : setTimeout(fail, graceMs);
   }
-  const response = await getJSON("console/api/cluster").catch(fail);
+  const response = await get("console/api/cluster").catch(fail);
   clearTimeout(silence);
   if (!response || outdated()) return;
   requests.shown = request;

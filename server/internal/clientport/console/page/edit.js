@@ -16,19 +16,34 @@ import { difference } from "./value.js";
 const keyName = (key) => el("p", "key-name", escapeKey(key));
 
 /**
- * Sends a write. It returns false if somebody else has changed the key first.
- * @param {() => Promise<unknown>} request
+ * Puts a key, or deletes it if value is undefined, unless it has changed since the user saw it. It returns the key's
+ * version if that has prevented the write, and undefined if the key is as the user wants it.
+ * @param {Bytes} key
+ * @param {Bytes | undefined} value
+ * @param {api.Version | undefined} seen
+ * @param {string} done The message after the write.
  */
-async function write(request) {
+async function write(key, value, seen, done) {
   try {
-    await withSignIn(request);
-    return true;
+    await withSignIn(() => api.write(key, value, seen));
   } catch (error) {
-    if (api.isConflict(error)) return false;
-    if (api.isUnavailable(error))
-      throw new Error(`${sentence(error)} It is unknown whether the change was made. Trying again is safe.`);
-    throw error;
+    if (!api.isConflict(error)) throw new Error(sentence(error) + advice(error));
+    // The change may be that of an earlier attempt, whose response was lost.
+    const current = await withSignIn(() => api.get(key));
+    if ((api.exists(current) ? current.value : undefined) !== value) return current;
+    done = value === undefined ? "The key is deleted already" : "The key has this value already";
   }
+  toast(done);
+}
+
+/**
+ * Returns what the user should know after a write has failed.
+ * @param {unknown} error
+ */
+function advice(error) {
+  const outcome = api.isUnavailable(error) ? " It is unknown whether the change was made." : "";
+  if (api.hasEnded(error)) return `${outcome} Copy what you have typed, and run muster console again.`;
+  return outcome && `${outcome} Trying again is safe.`;
 }
 
 /**
@@ -69,8 +84,11 @@ export async function createKey(prefix) {
       const key = parseEscaped(name.value);
       const value = editor.value();
       if (!(await confirmPut(key, value))) return false;
-      if (!(await write(() => api.put(key, value)))) throw new Error("This key exists already. It was not changed.");
-      toast("Key created");
+      const other = await write(key, value, undefined, "Key created");
+      if (other)
+        throw new Error(
+          api.exists(other) ? "This key exists already, with another value." : "This key was just deleted. Try again.",
+        );
       reload(link({ prefix: folderOf(key), key }));
     },
   });
@@ -93,20 +111,18 @@ export async function editKey(key, current, draft) {
     async submit() {
       const value = editor.value();
       if (!(await confirmPut(key, value, current))) return false;
-      if (await write(() => api.put(key, value, current))) return true;
-      current = await withSignIn(() => api.get(key));
-      if (api.exists(current) && current.value === value) return true; // an earlier attempt may have saved it
+      const other = await write(key, value, current, "Key saved");
+      if (!other) return true;
+      current = other;
       reload();
       throw new Error(
         api.exists(current)
-          ? "Not saved: the key was changed while you were editing. Choose Review to compare your text with the new value."
-          : "Not saved: the key was deleted while you were editing. Choose Review to create it again, without a lease.",
+          ? "The key has another value: it was changed while you were editing. Choose Review to compare your text with the new value."
+          : "The key was deleted while you were editing. Choose Review to create it again, without a lease.",
       );
     },
   });
-  if (!saved) return;
-  toast("Key saved");
-  reload(link({ key }));
+  if (saved) reload(link({ key }));
 }
 
 /**
@@ -121,11 +137,9 @@ export async function deleteKey(key, current) {
     danger: true,
     content: [keyName(key), el("p", "muted", "Its values stay in the history until the next compaction.")],
     async submit() {
-      const deleted = await write(() => api.remove(key, current));
+      const other = await write(key, undefined, current, "Key deleted");
       reload();
-      if (!deleted)
-        throw new Error("The key was changed or deleted since you opened it. Cancel to see its current state.");
-      toast("Key deleted");
+      if (other) throw new Error("The key was changed since you opened it. Cancel to see its current state.");
     },
   });
 }

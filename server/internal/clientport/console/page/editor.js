@@ -1,6 +1,6 @@
 // A text field that can edit any bytes.
 
-import { fromArray, notations } from "./bytes.js";
+import { escaped, fromArray, notations } from "./bytes.js";
 import { field } from "./dialog.js";
 import { button, el, fill, notice } from "./dom.js";
 import { sentence, size } from "./format.js";
@@ -22,6 +22,12 @@ export function valueEditor(initial) {
   const select = el("select", { "aria-label": "Notation" }, ...notations.map((n) => el("option", {}, n.name)));
   const file = el("input", { type: "file", hidden: "" });
   const hint = el("span", "muted", "\\xff is a byte, \\r a carriage return, \\\\ a backslash.");
+  const literal = el(
+    "span",
+    "row muted",
+    "Backslashes are stored as typed.",
+    button("Read them as escapes", readAsEscaped),
+  );
   const problem = el("div", { role: "alert" });
   let notation = notations[0];
   let changed = false;
@@ -34,7 +40,7 @@ export function valueEditor(initial) {
   /** @param {Bytes} bytes */
   function load(bytes, asText = bytes.length <= largeBytes) {
     largeValue = asText ? undefined : bytes;
-    label.hidden = select.hidden = hint.hidden = !asText;
+    label.hidden = select.hidden = hint.hidden = literal.hidden = !asText;
     placeholder.hidden = asText;
     fill(problem);
     if (asText) return show(bytes);
@@ -60,15 +66,31 @@ export function valueEditor(initial) {
       notation = candidate;
       area.value = text;
       area.setSelectionRange(0, 0);
-      select.value = notation.name;
-      hint.hidden = notation.name !== "Escaped";
-      fill(problem);
-      return;
+      return showNotation();
     }
     throw new Error("this notation can't show the value without changing it");
   }
 
-  area.oninput = () => (changed = true);
+  function showNotation() {
+    select.value = notation.name;
+    hint.hidden = notation !== escaped;
+    literal.hidden = notation === escaped || !area.value.includes("\\");
+    fill(problem);
+  }
+
+  /** Changes the notation but keeps the text, unlike the menu, which keeps the value. */
+  function readAsEscaped() {
+    if (notation.parse("\n") !== "\n") area.value = area.value.replaceAll("\n", "\\r\n");
+    notation = escaped;
+    changed = true;
+    showNotation();
+    area.focus();
+  }
+
+  area.oninput = () => {
+    changed = true;
+    showNotation();
+  };
   select.onchange = () => {
     try {
       show(value(), [notations[select.selectedIndex]]);
@@ -98,6 +120,7 @@ export function valueEditor(initial) {
     button("Load a file", () => file.click()),
     file,
     hint,
+    literal,
   );
   return { element: el("div", "stack", label, placeholder, tools, problem), value, changed: () => changed };
 }

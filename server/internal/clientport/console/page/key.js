@@ -6,6 +6,7 @@ import { escapeKey } from "./bytes.js";
 import { button, byId, el, fact, fill, icon, notice, update } from "./dom.js";
 import { deleteKey, editKey } from "./edit.js";
 import { duration, leaseID, sentence, size } from "./format.js";
+import { newReader } from "./reader.js";
 import { link } from "./route.js";
 import { diffViewer, printable, valueViewer } from "./value.js";
 
@@ -13,9 +14,7 @@ import { diffViewer, printable, valueViewer } from "./value.js";
 
 const pane = byId("key-pane");
 const leaseIntervalMs = 2000;
-
-/** Counts the calls of showKey, so that a late response does not replace a newer one. */
-let calls = 0;
+const read = newReader(byId("keys"));
 
 export const staleNotice = () =>
   notice("warn", "This member is behind or reaches no quorum. You see its own copy, which may be out of date.");
@@ -25,27 +24,30 @@ export const staleNotice = () =>
  * @param {Bytes} key
  * @param {string} revision
  */
-export async function showKey(key, revision) {
-  const call = ++calls;
+export function showKey(key, revision) {
   pane.ariaBusy = "true";
-  const content = key
-    ? await load(key, revision).catch((error) => [el("div", "card", heading(key), notice("bad", sentence(error)))])
-    : [
-        el(
-          "div",
-          "card empty",
-          icon("key"),
-          el("p", {}, "Select a key to see its value, lease and history."),
-          el("p", {}, "Press ", el("kbd", {}, "/"), " to search."),
-        ),
-      ];
-  if (call !== calls) return;
-  fill(pane, key && el("a", { class: "back", href: link({ key: "" }) }, "← Back to the list"), ...content);
-  pane.ariaBusy = null;
-  const focusLost = !(document.activeElement instanceof HTMLElement && document.activeElement.offsetParent);
-  if (key && focusLost) pane.focus({ preventScroll: true });
-  if (key) scrollTo(0, 0);
+  read(
+    async () => (key ? load(key, revision) : { cards: [hint()] }),
+    (result, error) => {
+      const cards = result?.cards ?? [el("div", "card", heading(key), notice("bad", sentence(error)))];
+      fill(pane, key && el("a", { class: "back", href: link({ key: "" }) }, "← Back to the list"), ...cards);
+      const isFirst = pane.ariaBusy;
+      pane.ariaBusy = null;
+      const focusLost = !(document.activeElement instanceof HTMLElement && document.activeElement.offsetParent);
+      if (key && focusLost) pane.focus({ preventScroll: true });
+      if (key && isFirst) scrollTo(0, 0);
+    },
+  );
 }
+
+const hint = () =>
+  el(
+    "div",
+    "card empty",
+    icon("key"),
+    el("p", {}, "Select a key to see its value, lease and history."),
+    el("p", {}, "Press ", el("kbd", {}, "/"), " to search."),
+  );
 
 /**
  * @param {Bytes} key
@@ -65,6 +67,7 @@ async function load(key, revision) {
   try {
     if (revision) shown = await api.get(key, revision);
   } catch (error) {
+    if (api.isUnavailable(error)) throw error;
     notices.push(notice("warn", `${sentence(error)} This is the current version.`));
   }
   const isOld = shown.revision !== current.revision;
@@ -95,7 +98,8 @@ async function load(key, revision) {
   if (isOld) changes.offer((await api.history(key, shown.revision)).versions);
   const list = historyCard(key, history, shown.revision, changes.offer);
   changes.compare();
-  return [el("div", "card", heading(key, ...actions), ...notices, ...body), changes.card, list];
+  const card = el("div", "card", heading(key, ...actions), ...notices, ...body);
+  return { cards: [card, changes.card, list], stale: current.stale };
 }
 
 /**
@@ -126,7 +130,7 @@ function changesCard(key, shown) {
     const [to, from] = [shown, other].sort(newestFirst);
     const content = await withSignIn(() => api.diff(key, from, to)).then(
       ({ diff }) => (diff ? diffViewer(diff) : ["The values are the same."]),
-      (error) => [notice("warn", sentence(error))],
+      (error) => [notice("warn", sentence(error)), button("Try again", compare)],
     );
     if (select.value === other) fill(body, el("p", "muted", `From revision ${from} to revision ${to}`), ...content);
   }

@@ -8,12 +8,13 @@ import { createKey } from "./edit.js";
 import { sentence } from "./format.js";
 import { showKey } from "./key.js";
 import { markSelected, showList } from "./list.js";
+import { newReader } from "./reader.js";
 import { currentRoute, folderOf, link, reload } from "./route.js";
 
 const search = /** @type {HTMLInputElement} */ (byId("search"));
 const flat = /** @type {HTMLInputElement} */ (byId("flat"));
 const typingPauseMs = 150;
-const retryMs = 2000;
+const read = newReader(document.body);
 
 /** @type {api.Session | undefined} */
 let session;
@@ -22,20 +23,16 @@ let session;
  * @type {import("./route.js").Route | undefined}
  */
 let listed;
-/** Counts the calls of loadKeys, so that a late response does not replace a newer one. */
-let calls = 0;
 let typingTimer = 0;
 
 /** Loads the user's permissions, and then shows the keys or the reason why they can't be shown. */
-export async function loadKeys() {
-  const call = ++calls;
-  let loaded, problem;
-  try {
-    loaded = await loadSession();
-  } catch (error) {
-    problem = error;
-  }
-  if (call !== calls) return;
+export const loadKeys = () => read(loadSession, showSession);
+
+/**
+ * @param {api.Session | undefined} loaded
+ * @param {unknown} [problem]
+ */
+function showSession(loaded, problem) {
   session = loaded?.read.length ? loaded : undefined;
   listed = undefined;
   byId("browser").hidden = !session;
@@ -54,7 +51,6 @@ export async function loadKeys() {
     const why = loaded ? `The user ${loaded.user} may not read any key.` : sentence(problem);
     fill(byId("no-access"), el("h2", {}, "Keys are not available"), el("p", {}, why));
   }
-  if (api.isUnavailable(problem)) setTimeout(() => call === calls && loadKeys(), retryMs);
 }
 
 /** Shows the list and the key that the address names. */

@@ -6,15 +6,21 @@ import { byId, el, fill, icon, notice } from "./dom.js";
 import { count, sentence } from "./format.js";
 import { staleNotice } from "./key.js";
 import { pathLinks, shortName } from "./prefixes.js";
+import { newReader } from "./reader.js";
 import { folderOf, link } from "./route.js";
 
 /** @import { Bytes } from "./bytes.js" */
 
 const list = byId("entries");
 const more = byId("more");
+const read = newReader(byId("keys"));
 
-/** Counts the calls of showList, so that a late response does not replace a newer one. */
-let calls = 0;
+/** The texts for an empty list with and without a prefix, by how many of its possible keys the user may read. */
+const emptyTexts = {
+  all: ["No key has this prefix.", "There are no keys."],
+  some: ["No key that you may read has this prefix.", "There are no keys that you may read."],
+  none: ["You may not read keys with this prefix.", "You may not read any key."],
+};
 
 /** The address of the list that is shown. */
 let shownAddress = "";
@@ -25,23 +31,34 @@ let shownAddress = "";
  * @param {Bytes} prefix
  * @param {boolean} flat
  */
-export async function showList(prefix, flat, from = "") {
-  const call = ++calls;
+export function showList(prefix, flat, from = "") {
   list.ariaBusy = "true";
   const address = link({ prefix, flat, key: "" });
-  const isRefresh = !from && address === shownAddress;
-  let page, problem;
-  try {
-    page = await withSignIn(() => api.list(prefix, from, flat));
-    while (isRefresh && page.next && page.entries.length < list.children.length) {
+  async function load() {
+    const page = await withSignIn(() => api.list(prefix, from, flat));
+    while (!from && address === shownAddress && page.next && page.entries.length < list.children.length) {
       const following = await api.list(prefix, page.next, flat);
       page.entries.push(...following.entries);
       page.next = following.next;
+      page.stale ||= following.stale;
     }
-  } catch (error) {
-    problem = notice("bad", sentence(error));
+    return page;
   }
-  if (call !== calls) return;
+  read(load, (page, error) => {
+    showPage(prefix, flat, from, page, error);
+    if (page) from = ""; // after an outage, the earlier pages are refreshed too
+  });
+}
+
+/**
+ * @param {Bytes} prefix
+ * @param {boolean} flat
+ * @param {Bytes} from
+ * @param {Awaited<ReturnType<typeof api.list>> | undefined} page
+ * @param {unknown} error
+ */
+function showPage(prefix, flat, from, page, error) {
+  const address = link({ prefix, flat, key: "" });
   const hadFocus = document.activeElement?.closest("#entries, #path, #more");
   const links = page?.entries.map((entry) => entryLink(entry, prefix)) ?? [];
   const next = page?.next ?? from;
@@ -53,12 +70,14 @@ export async function showList(prefix, flat, from = "") {
   more.hidden = !next;
   more.onclick = () => showList(prefix, flat, next);
   const total = count(list.children.length, "entry", "entries");
-  const none = prefix ? "No key has this prefix." : "There are no keys to show.";
-  fill(byId("count"), page && (next ? `The first ${total}` : list.firstChild ? total : none));
-  fill(byId("list-notice"), problem, page?.stale && staleNotice());
+  fill(
+    byId("count"),
+    page && (next ? `The first ${total}` : list.firstChild ? total : emptyTexts[page.readable][prefix ? 0 : 1]),
+  );
+  fill(byId("list-notice"), page ? page.stale && staleNotice() : notice("bad", sentence(error)));
   fill(byId("path"), ...pathLinks(folderOf(prefix), (folder) => link({ prefix: folder, key: "" })));
   markSelected();
-  if (hadFocus) links[0]?.focus();
+  if (hadFocus) (links.find((a) => a.ariaCurrent === "true") ?? links[0])?.focus();
 }
 
 /**

@@ -110,7 +110,7 @@ export async function showLoad() {
   let report;
   let problem;
   try {
-    report = await api.getAsRoot(`v1/top${queryOf(query)}`, AbortSignal.timeout(timeoutMs));
+    report = await api.getJSON(`v1/top${queryOf(query)}`, AbortSignal.timeout(timeoutMs));
   } catch (error) {
     problem = error;
   }

@@ -5,6 +5,7 @@ import { byId } from "./dom.js";
 import { loadKeys, showKeys } from "./keys.js";
 import { showLeases } from "./leases.js";
 import { showLoad } from "./load.js";
+import { reload } from "./route.js";
 import { showSpace } from "./space.js";
 import { setUpTheme } from "./theme.js";
 
@@ -24,6 +25,10 @@ function showView() {
 addEventListener("hashchange", () => {
   showView();
   showKeys();
+});
+// A link to the current address causes no hashchange.
+addEventListener("click", ({ target }) => {
+  if (target instanceof Element && target.closest("a")?.href === location.href) reload();
 });
 addEventListener("reload-keys", () => {
   showView();

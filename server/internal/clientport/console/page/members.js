@@ -1,9 +1,9 @@
 // Shows the table of members.
 
+import { inSession } from "./api.js";
 import { el } from "./dom.js";
 import { count, number, size } from "./format.js";
 import { lag, lagText, leaderOf, memberHealth } from "./health.js";
-import { inSession } from "./session.js";
 
 /** @import { Member, View } from "./health.js" */
 /**

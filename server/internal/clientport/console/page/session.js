@@ -1,18 +1,6 @@
 // Shows the end of a session of `muster console`.
 
-import { RequestError } from "./api.js";
 import { byId, el, update } from "./dom.js";
-
-/** Whether `muster console` serves this page. */
-export const inSession = /^\/session-\w{26}\//.test(location.pathname);
-
-/**
- * Reports whether a request has failed because the command no longer serves this session. If only a member fails, the
- * command responds with 502.
- * @param {unknown} error
- */
-export const hasEnded = (error) =>
-  inSession && (error instanceof TypeError || (error instanceof RequestError && error.status === 410));
 
 const views = /** @type {HTMLElement} */ (document.querySelector("main"));
 const advice = el("p", {}, "Run ", el("code", {}, "muster console"), " again to open a new one.");

@@ -4,6 +4,7 @@ import * as api from "./api.js";
 import { byId, el, fact, fill, icon } from "./dom.js";
 import { clock, count, number, size } from "./format.js";
 import { bar, failure, figureTable, pathLinks, shortName } from "./prefixes.js";
+import { newReader } from "./reader.js";
 import { currentRoute, folderOf, keyLink, prefixLink, quote } from "./route.js";
 
 // Package space describes the fields.
@@ -18,26 +19,24 @@ const warnRatio = 0.8;
 /** The used part from which a quota counts as full, as for `muster why`. A full quota usually has a few bytes left. */
 const fullRatio = 0.95;
 
-/** Cancels the request in flight, so that the member stops its scan. */
-let request = new AbortController();
+const read = newReader(byId("space"));
 
 /** Measures the prefix in the address. The view doesn't refresh by itself, because the member reads all its keys. */
-export async function showSpace() {
-  request.abort();
-  if (byId("space").hidden) return;
-  const { signal } = (request = new AbortController());
+export function showSpace() {
+  if (byId("space").hidden) return read.cancel(); // the member then stops its scan
   const { prefix } = currentRoute();
   const content = byId("space-content");
   if (document.activeElement?.closest("#space a")) content.focus({ preventScroll: true }); // the link is removed
   fill(byId("space-path"), ...pathLinks(prefix, (p) => prefixLink("space", p)));
   fill(content, el("p", "card empty", "Measuring…"));
-  try {
-    const usage = await api.getAsRoot(`v1/du?prefix=${quote(prefix)}`, signal);
-    const { quotas } = await api.getAsRoot("v1/quotas", signal);
-    if (!signal.aborted) fill(content, usageCard(prefix, usage), quotaCard(prefix, quotas));
-  } catch (error) {
-    if (!signal.aborted) fill(content, failure(error));
-  }
+  read(
+    async (signal) => {
+      const usage = await api.getJSON(`v1/du?prefix=${quote(prefix)}`, signal);
+      const { quotas } = await api.getJSON("v1/quotas", signal);
+      return { cards: [usageCard(prefix, usage), quotaCard(prefix, quotas)] };
+    },
+    (result, error) => fill(content, ...(result?.cards ?? [failure(error)])),
+  );
 }
 
 /**
