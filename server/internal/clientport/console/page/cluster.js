@@ -176,7 +176,7 @@ function reasonList(view) {
       {},
       el("p", {}, r.text.includes("this node") && el("strong", {}, `${r.names.join(", ")}: `), ...withCode(r.text)),
       r.way_out && el("p", "way-out", el("strong", {}, "Way out: "), ...withCode(r.way_out)),
-      el("small", {}, el("code", {}, r.code), ` · reported by ${r.names.join(", ")}`),
+      el("small", {}, el("code", {}, r.code), ` · ${r.severity} · reported by ${r.names.join(", ")}`),
     ),
   );
   return items.length ? el("ul", {}, ...items) : el("p", "empty", icon("good"), "The cluster waits for nothing.");

@@ -38,7 +38,7 @@ import { count, duration, sentence } from "./format.js";
  * @property {Protection} [protection]
  * @property {{copies: number, lacking?: string[], refused?: boolean}} [degraded]
  */
-/** @typedef {{code: string, text: string, way_out?: string, peer?: string}} Reason */
+/** @typedef {{code: string, severity: string, text: string, way_out?: string, peer?: string}} Reason */
 /** @typedef {{id: string, name: string, err?: string, reasons?: Reason[]}} Report */
 /** @typedef {{node: string, reasons: Reason[], survey: {members: Report[], reasons: Reason[]}}} Why */
 /** @typedef {{status: Status, why: Why, offline: boolean}} View While offline, the responses are old. */
@@ -229,13 +229,12 @@ export function clusterHealth(view) {
   if (impaired.length) return { tone: "warn", label: `${impaired.length} members impaired`, detail };
   for (const [code, label] of Object.entries(someRefused)) {
     const reason = waits.find((r) => r.code === code);
-    if (reason)
-      return {
-        tone: "warn",
-        label,
-        detail: sentence(reason.text.replace(/this (member|node|process)/, () => reason.names[0])),
-      };
+    if (reason) return { tone: "warn", label, detail: explain(reason) };
   }
-  const expected = ["standby", "read_replica", "client_heavy"];
-  return { tone: "good", label: waits.every((r) => expected.includes(r.code)) ? "Healthy" : "Available", detail };
+  const critical = waits.find((r) => r.severity === "critical");
+  if (critical) return { tone: "warn", label: "Needs attention", detail: explain(critical) };
+  return { tone: "good", label: waits.every((r) => r.severity === "info") ? "Healthy" : "Available", detail };
 }
+
+/** @param {Reason & {names: string[]}} reason */
+const explain = ({ text, names }) => sentence(text.replace(/this (member|node|process)/, () => names[0]));
