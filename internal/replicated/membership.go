@@ -151,6 +151,15 @@ func Renewed(m, reported cluster.Member) cluster.Member {
 	return m
 }
 
+// Renewal is like [Renewed], for a member that asks to update its own entry. The member keeps its name if another
+// member has the reported one, because the whole update would be refused otherwise.
+func (m *Membership) Renewal(have, reported cluster.Member) cluster.Member {
+	if _, taken := m.ByName(reported.Name); taken {
+		reported.Name = have.Name
+	}
+	return Renewed(have, reported)
+}
+
 // Put adds a member, or replaces the one with the same ID.
 func (m *Membership) Put(mem cluster.Member) {
 	m.Members = put(m.Members, mem, mem.ID, compareMember)

@@ -2,12 +2,14 @@ package startup
 
 import (
 	"cmp"
+	"fmt"
 
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/setting"
+	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/wording"
 )
 
@@ -101,4 +103,29 @@ func (s *starting) useStored(nc *node.Config) {
 			"addr", addr, "configured", nc.Self.PeerAddr)
 		nc.Self.PeerAddr = addr
 	}
+}
+
+// rename stores the node's name in its data directory, if the directory has another; see [Options.Rename]. The member
+// later asks the leader to change its name in the membership.
+func (s *starting) rename(self wire.Identity) error {
+	old := s.disk.Identity.Name
+	if old == "" || old == self.Name {
+		return nil
+	}
+	all := member.LastMembership(&s.state, s.disk.Disk)
+	listed, _ := all.Member(self.NodeID)
+	// A node with the name and the address of another has got the wrong disk, or a copy that was meant for a new
+	// member. It must not take the place of the disk's owner.
+	if other, taken := all.At(self.PeerAddr, self.NodeID); taken && other != listed.Replaces {
+		return fmt.Errorf("%s is the %w: it belongs to %q, but the peer address %s is that of member %s; "+
+			"start each member with its own data directory, or a new member with an empty one",
+			s.DataDir, datadir.ErrOtherNode, old, self.PeerAddr, other)
+	}
+	if other, taken := all.ByName(self.Name); taken && other.ID != self.NodeID {
+		s.Node.Logger.Warn("another member has this member's new name, so the member list keeps the previous one",
+			"name", self.Name, "previous", listed.Name)
+	} else {
+		s.Node.Logger.Info("this member has a new name", "name", self.Name, "previous", old)
+	}
+	return s.disk.Dir.Rename(self.Name)
 }

@@ -29,6 +29,8 @@ type Options struct {
 	// AdoptClusterName lets a new node join a cluster with another name, if that cluster expects the node: its peer
 	// address was announced, or belongs to a member with the same name. It has no effect without KeepClusterName.
 	AdoptClusterName bool
+	// Rename lets a member start under another name than that in its data directory. It then takes the new name.
+	Rename bool
 	// Readvertise chooses the peer address that an existing member advertises after a restart. It gets the stored
 	// membership and this member's entry, and returns host:port, or "" for the configured address.
 	Readvertise func(self cluster.Member, all replicated.Membership) string

@@ -151,6 +151,9 @@ func (s *starting) start() (_ *Node, err error) {
 	// 4. Use what the data directory has stored. setDisk sets the ID by which useStored looks this member up.
 	s.setDisk(&nc)
 	s.useStored(&nc)
+	if err := s.rename(nc.Self); err != nil {
+		return nil, err
+	}
 
 	// 5. Start the runtime. A member with a damaged disk may have lost its vote, entries or state, so it must be
 	// repaired before it takes part in Raft.
@@ -176,7 +179,7 @@ func (s *starting) openDisk() (err error) {
 	s.Node.SnapshotLogBytes, s.Node.Room = min(s.Node.SnapshotLogBytes, limit), fsys.NewRoom()
 	ballast.MakeRoomToStart(s.FS, s.DataDir)
 	s.disk, err = repair.Open(s.DataDir, repair.Options{
-		Dir: datadir.Options{FS: s.FS, Name: s.Node.Self.Name, Room: s.Node.Room},
+		Dir: datadir.Options{FS: s.FS, Name: s.Node.Self.Name, AnyName: s.Rename, Room: s.Node.Room},
 		Log: raftlog.Options{
 			SegmentBytes:      min(limit, maxSegmentBytes),
 			Seed:              s.Node.Self.Name,

@@ -270,7 +270,7 @@ func TestForceNewClusterGuards(t *testing.T) {
 	})
 }
 
-// A start reads the stored names with Inspect, and must not warn of a crash because of that.
+// A start may read the data directory with Inspect, and must not warn of a crash because of that.
 func TestInspectLeavesNoIncompleteRecord(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {

@@ -13,7 +13,6 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/replicated"
 )
 
 // Raft keeps a committed entry because each election includes a voter that has the entry, and that voter
@@ -118,7 +117,7 @@ func (d *doubts) watch() {
 		// To make the leader append a new entry, request a membership update of this member that changes nothing.
 		d.out.OwnChanges = append(d.out.OwnChanges, wire.Change{
 			Request: request,
-			Steps:   []wire.Step{{Op: wire.OpUpdate, Member: replicated.Renewed(self, d.cfg.Self)}},
+			Steps:   []wire.Step{{Op: wire.OpUpdate, Member: d.membership.Renewal(self, d.cfg.Self)}},
 			Why:     "the member checks that its log is complete",
 		})
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/replicated"
 )
 
 // Status returns what this member knows about itself and the others. It is too slow to
@@ -102,7 +101,7 @@ func (r *Replica) updateOwnEntry() {
 	if r.Unlisted() {
 		have, ok = r.cfg.Admitted, r.cfg.Admitted.ID == r.cfg.Self.ID
 	}
-	want := replicated.Renewed(have, r.cfg.Self)
+	want := r.membership.Renewal(have, r.cfg.Self)
 	if !ok || have == want {
 		return
 	}

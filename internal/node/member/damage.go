@@ -5,7 +5,6 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
@@ -53,7 +52,7 @@ func (s *Snapshots) continueRewrite() {
 	if self, ok := s.view.Membership.Member(s.cfg.Self.NodeID); ok && s.ticks%s.cfg.timeouts(1) == 0 {
 		s.changes.updateOwnEntry(wire.Change{
 			Request: fmt.Sprintf("repair-%s-%d-%d", self.ID, s.cfg.Epoch, s.ticks),
-			Steps:   []wire.Step{{Op: wire.OpUpdate, Member: replicated.Renewed(self, s.cfg.Self.Member(self.Role))}},
+			Steps:   []wire.Step{{Op: wire.OpUpdate, Member: s.view.Membership.Renewal(self, s.cfg.Self.Member(self.Role))}},
 			Why:     "the member replaces a damaged file",
 		})
 	}

@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
@@ -58,12 +59,14 @@ func SaveJoined(docs StateStore, state State, met map[cluster.NodeID]wire.Run) e
 	return docs.SaveState(state)
 }
 
-// KnownPeers recovers peer addresses from the named member's damaged disk. The alone result is true if the disk shows
-// no sign of any other member. disk.Log may be nil.
-func KnownPeers(name string, state *State, disk Disk) (addrs []string, alone bool) {
+// KnownPeers recovers peer addresses from a member's damaged disk. It recognizes the member itself by its ID, or by
+// its name if the ID is lost. The alone result is true if the disk shows no sign of any other member. disk.Log may be
+// nil.
+func KnownPeers(id cluster.NodeID, name string, state *State, disk Disk) (addrs []string, alone bool) {
 	all := LastMembership(state, disk)
+	self, _ := all.Member(id)
 	for _, m := range all.Members {
-		if m.Name != name {
+		if m.Name != cmp.Or(self.Name, name) {
 			addrs = append(addrs, m.PeerAddr)
 		}
 	}

@@ -217,7 +217,7 @@ func (d *Disk) open() (err error) {
 // a lost quorum; see [member.State.Rejoins].
 func (d *Disk) beginRejoin() error {
 	d.need = needIdentity
-	d.peers, _ = member.KnownPeers(d.opt.Dir.Name, &d.state, d.Disk)
+	d.peers, _ = member.KnownPeers(d.Identity.Incarnation.NodeID(), d.opt.Dir.Name, &d.state, d.Disk)
 	return d.Repairs.Update(func(r *datadir.DamageRecord) {
 		r.Repair.Rejoin = true
 		r.Repair.Damage = event.DamageFound{Part: string(datadir.PartLog), Err: member.ErrOldGeneration.Error()}
@@ -245,7 +245,8 @@ func (d *Disk) loadState() error {
 		err = d.Dir.Verify(datadir.PartState) // the state is saved before the first snapshot
 	}
 	if recovery.IsDamage(err) && snap != nil && !snap.Membership.ID.IsZero() {
-		d.state = member.JoinedState(&snap.Membership, d.opt.Dir.Name)
+		self, _ := snap.Membership.Member(d.Identity.Incarnation.NodeID()) // the member may have been renamed since
+		d.state = member.JoinedState(&snap.Membership, cmp.Or(self.Name, d.opt.Dir.Name))
 	}
 	return err
 }
@@ -430,7 +431,7 @@ func (d *Disk) require(n need, part datadir.Part, cause error) error {
 	if err != nil {
 		return err
 	}
-	peers, alone := member.KnownPeers(d.opt.Dir.Name, &d.state, d.Disk)
+	peers, alone := member.KnownPeers(d.Identity.Incarnation.NodeID(), d.opt.Dir.Name, &d.state, d.Disk)
 	// Other members can repair this one only if it still belongs to their cluster. A repair must not bring back a
 	// member that was removed, runs on an old copy of its disk, or was excluded by `recover force-new`.
 	excluded := d.state.Outdated != "" && !d.state.Rejoins

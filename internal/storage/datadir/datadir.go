@@ -23,6 +23,9 @@ type Options struct {
 	Rand io.Reader // source of the random values in the identity; nil: crypto/rand.Reader
 	Name string    // name of the member; "" accepts any
 
+	// AnyName accepts a directory that has another name than Name. It keeps that name until [Dir.Rename] is called.
+	AnyName bool
+
 	// Room makes SaveState and SavePeers wait while the disk is full. If it is nil, a full
 	// disk is an error like any other.
 	Room *fsys.Room
@@ -74,7 +77,7 @@ func Open(path string, opt Options) (*Dir, error) {
 	if ours, err := hasIdentity(fs, path); err != nil {
 		return nil, err
 	} else if ours {
-		if _, err := load(fs, path, opt.Name); err != nil {
+		if _, err := load(fs, path, opt); err != nil {
 			return nil, err
 		}
 	}
@@ -142,7 +145,7 @@ func (d *Dir) load(opt Options) error {
 	var r identityRecord
 	switch {
 	case ours:
-		r, err = load(d.fs, d.path, opt.Name)
+		r, err = load(d.fs, d.path, opt)
 	case opt.Offline:
 		err = fmt.Errorf("%s is %w: it has no files of a node", d.path, ErrForeign)
 	default:

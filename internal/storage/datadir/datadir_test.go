@@ -123,7 +123,7 @@ func TestRefusals(t *testing.T) {
 			_ = fs.Remove(path + "/identity")
 		}, ErrDamaged, []string{path + "/identity", `"log"`, "the file is missing"}},
 		{"identity empty", func(fs *crashfs.FS) { _ = fs.WriteFile(path+"/identity", nil) }, ErrDamaged, []string{path + "/identity"}},
-		{"other node", func(fs *crashfs.FS) {}, ErrOtherNode, []string{`"a"`, `"b"`, path, "directory of its own"}},
+		{"other node", func(fs *crashfs.FS) {}, ErrOtherNode, []string{`"a"`, `"b"`, path, "this member and its data"}},
 		{"in use", nil, ErrInUse, []string{path, "stop that node", "choose another directory"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // Identity identifies the node that a data directory belongs to.
@@ -57,8 +58,8 @@ func (r *identityRecord) addBoot(random io.Reader) error {
 	return nil
 }
 
-// load reads the identity file. It returns an error if the stored node name conflicts with name.
-func load(fs fsys.FS, path, name string) (identityRecord, error) {
+// load reads the identity file. It returns an error if the stored node name conflicts with opt.
+func load(fs fsys.FS, path string, opt Options) (identityRecord, error) {
 	file := filepath.Join(path, identityFile)
 	b, err := readAll(fs, file)
 	if err != nil {
@@ -71,13 +72,24 @@ func load(fs fsys.FS, path, name string) (identityRecord, error) {
 	if r.Incarnation.IsZero() || r.Epoch == 0 || r.Epoch == math.MaxUint64 {
 		return identityRecord{}, damaged(file, "the ID of the directory or its count of starts is invalid")
 	}
-	if name != "" && r.Name != "" && r.Name != name {
-		return identityRecord{}, fmt.Errorf("%s is the %w: it belongs to %q (member %s), not to %q; "+
-			"start %q with a directory of its own, or this one under the name %q",
-			path, ErrOtherNode, r.Name, r.Incarnation.NodeID(), name, name, r.Name)
+	if opt.Name != "" && r.Name != "" && r.Name != opt.Name && !opt.AnyName {
+		return identityRecord{}, wording.Errorf("%s is the %w: it belongs to %q (member %s), not to %q; "+
+			"to go on with this member and its data, as after a change of the host's name, set {--name} %s; "+
+			"to add another member, give it an empty directory and {--join-only}",
+			path, ErrOtherNode, r.Name, r.Incarnation.NodeID(), opt.Name, wording.ShellQuote(r.Name))
 	}
-	r.Name = cmp.Or(r.Name, name)
+	r.Name = cmp.Or(r.Name, opt.Name)
 	return r, nil
+}
+
+// Rename stores another name in the identity file, which is durable on return. [Dir.Identity] keeps the old name.
+func (d *Dir) Rename(name string) error {
+	r, err := load(d.fs, d.path, Options{})
+	if err != nil {
+		return err
+	}
+	r.Name = name
+	return r.store(d.fs, d.path)
 }
 
 // store writes the identity file, which is durable on return.

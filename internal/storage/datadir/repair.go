@@ -66,7 +66,7 @@ func OpenDamaged(path string, fs fsys.FS) (*Dir, error) {
 	if err != nil {
 		return nil, err
 	}
-	r, err := load(fs, path, "")
+	r, err := load(fs, path, Options{})
 	if err != nil && !errors.Is(err, ErrDamaged) && !errors.Is(err, os.ErrNotExist) {
 		return nil, errors.Join(err, d.Close())
 	}

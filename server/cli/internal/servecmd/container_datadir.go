@@ -45,31 +45,15 @@ func (s *containerSettings) mergeInto(file map[string]string) {
 		return
 	}
 	dataDir := func() string { return cmp.Or(file["data-dir"], cmp.Or(file["name"], "default")+".etcd") }
-	unmerged, previous := maps.Clone(file), dataDir()
+	previous := dataDir()
 	maps.Copy(file, s.cfg)
 	if file["data-dir"] == "" && s.inVolume(bitnamiData) {
 		file["data-dir"] = bitnamiData
 	}
-	if !s.hasData(previous) {
-		return
-	}
-	if s.abs(dataDir()) != s.abs(previous) {
+	if s.hasData(previous) && s.abs(dataDir()) != s.abs(previous) {
 		s.noteKept(previous, dataDir())
 		file["data-dir"] = previous
 	}
-	if s.StoredNames == nil || s.cfg["name"] == "" && s.cfg["initial-cluster-token"] == "" {
-		return
-	}
-	// Keep the stored member and cluster names, because a data directory can't be opened under other names.
-	keep := func(flag, byDefault, stored string) {
-		if v := s.cfg[flag]; v != "" && v != stored && stored == cmp.Or(unmerged[flag], byDefault) {
-			s.note("the %s %q from %s... has no effect, because this member was created with %q", flag, v, cfgPrefix, stored)
-			file[flag] = stored
-		}
-	}
-	member, cluster := s.StoredNames(s.abs(previous))
-	keep("name", "default", member)
-	keep("initial-cluster-token", "etcd-cluster", cluster)
 }
 
 // noteKept adds a log message saying that the member stays in dir, which holds its data, instead of moving to the

@@ -41,7 +41,7 @@ func TestBitnamiSettingsReachTheMember(t *testing.T) {
 		"merged with existing data": {
 			env:  "ETCD_CFG_NAME=b ETCD_CFG_DATA_DIR=y ETCD_CFG_INITIAL_CLUSTER_TOKEN=t ETCD_CFG_MAX_TXN_OPS=7",
 			file: "name: a", data: "a.etcd",
-			want: "name=a data-dir=a.etcd cluster=etcd-cluster max-txn-ops=7", note: "has this member's data",
+			want: "name=b data-dir=a.etcd max-txn-ops=7", note: "has this member's data",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -59,7 +59,6 @@ func TestBitnamiSettingsReachTheMember(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			s.StoredNames = func(string) (string, string) { return "a", "etcd-cluster" }
 			set := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 			serveflags.New(set)
 			result, err := s.Parse(nil, set)

@@ -35,10 +35,6 @@ type containerSettings struct {
 	WorkDir      string   // the working directory in which the settings apply
 	Notes        []string // for the log
 
-	// StoredNames returns the member name and cluster name stored in a data directory. When starting a member, set this
-	// field before calling Parse.
-	StoredNames func(dir string) (member, cluster string)
-
 	mounted func(dir string) bool
 	cfg     map[string]string // the values of ETCD_CFG_..., by the name of the flag
 }

@@ -74,10 +74,6 @@ func parseEtcdIn(dir string, args []string, env map[string]string, mounted func(
 		}
 	}
 	if e.settings, err = etcdSettings(env, mounted); err == nil {
-		e.settings.StoredNames = func(dir string) (member, cluster string) {
-			stored, _ := muster.Inspect(dir) // serve reports the error
-			return stored.Name, stored.Cluster
-		}
 		e.flags, e.Result, err = parseServe(args, env, e.settings)
 	}
 	if err != nil {

@@ -5,15 +5,17 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/units"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/recovercmd"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
-	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
 	"github.com/musterhq/muster/server/internal/etcd/takeover"
 )
 
@@ -51,8 +53,11 @@ func forceNewCluster(
 		switch {
 		case err != nil:
 			return "", err
-		case stored.Name != node.Name && stored.Name != etcdflags.DefaultMemberName:
-			return "", nil // the start refuses the directory of another member
+		case stored.Name != node.Name && slices.ContainsFunc(stored.Members, func(m cluster.Member) bool {
+			return m.Name == node.Name && m.ID != stored.ID
+		}):
+			return "", fmt.Errorf("%w: --force-new-cluster: %s belongs to the member %q, and %q is another member; "+
+				"to keep the data in this directory, set --name %s", muster.ErrData, dir, stored.Name, node.Name, wording.ShellQuote(stored.Name))
 		case !stored.ClusterID.IsZero():
 			if warning, err = reform(ctx, p, flags, &stored); err != nil {
 				return "", err

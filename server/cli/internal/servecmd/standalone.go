@@ -104,10 +104,10 @@ func (m *standalone) retries(err error, node *muster.Config) bool {
 }
 
 // keepsDefaultName reports whether a start that failed with err should be retried under the name
-// [etcdflags.DefaultMemberName]. Scripts often run etcdutl's restore without --name, and then start the member under
-// its usual name. etcd renames the member in that case, but a muster node can't change its name.
+// [etcdflags.DefaultMemberName]. That is the case if neither the restore nor the start had --name, because their
+// defaults differ.
 func keepsDefaultName(err error, flags *serveflags.Flags, node muster.Config) bool {
-	if !errors.Is(err, muster.ErrData) || node.Name == etcdflags.DefaultMemberName || flags.HasName() && !flags.EtcdFlags {
+	if !errors.Is(err, muster.ErrData) || node.Name == etcdflags.DefaultMemberName || flags.HasName() {
 		return false
 	}
 	stored, err := muster.Inspect(node.DataDir)

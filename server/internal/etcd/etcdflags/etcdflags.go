@@ -202,7 +202,7 @@ func (t *translator) configure(c *muster.Config) {
 	if t.existing {
 		options.InitialState = startup.StateExisting
 	}
-	options.Readvertise = t.readvertise
+	options.Rename, options.Readvertise = true, t.readvertise
 	if t.isSolitary() {
 		foundAtOnce(c, t.peerListen[0].Port())
 	}
