@@ -129,6 +129,27 @@ func TestForceNewCluster(t *testing.T) {
 			again.wipe()
 			c.expectCluster(survivor, survivor.join(again))
 		}},
+		{name: "on etcd's directory", steps: func(c *cluster) {
+			all := c.foundEtcd(3)
+			all[0].put("key", "value")
+			c.stopAll(all...)
+			all[0].kind = c.kind
+			all[0].start(force)
+			all[0].expect("key", "value")
+			c.expectCluster(all[0])
+		}},
+		{name: "on etcd's directory while etcd runs", musterOnly: "etcd splits the cluster", steps: func(c *cluster) {
+			m := c.foundEtcd(3)[0]
+			m.stop()
+			m.kind = c.kind
+			if m.start(force); m.awaitExit() == 0 || !strings.Contains(m.Output(), "while another member runs") {
+				c.Error("the start was not refused")
+			}
+			c.stopAll(c.members[1:]...)
+			m.start(force)
+			m.awaitReady()
+			c.expectCluster(m)
+		}},
 		{name: "always set on a single member", flags: []string{force}, members: 1, steps: func(c *cluster) {
 			m := c.members[0]
 			m.put("key", "value")

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wording"
@@ -41,10 +42,11 @@ func forceNewCluster(
 		return "", nil
 	case !force:
 		return "", os.Remove(marker)
-	case err == nil:
+	case err == nil && !recovery.LastStart(dir).IsZero(): // without a node, the previous start was refused or interrupted
 		return fmt.Sprintf("--force-new-cluster has no effect, because the previous start had it too: remove the flag. "+
 			"To give up the other members again, stop this one and run `muster recover force-new --data-dir %s`", dir), nil
 	}
+	flags.EtcdForceNew = true
 	if takeover.LacksNode(dir) {
 		return "", nil // the start is refused, and the flag must still act when the node's files have been added
 	}

@@ -35,7 +35,7 @@ func serveStandalone(
 	m.signals = signals
 	go pingWatchdog(ctx, log, aliveness(m.responds, func() { tryWrite(cfg.Node.DataDir) }))
 
-	start := takeover.Start{Node: &cfg.Node, EtcdFlags: flags.EtcdFlags, WALDir: flags.EtcdWALDir, Log: log}
+	start := takeover.Start{Node: &cfg.Node, EtcdFlags: flags.EtcdFlags, WALDir: flags.EtcdWALDir, ForceNew: flags.EtcdForceNew, Log: log}
 	err := cancelOnSignal(ctx, signals, func(ctx context.Context) error { return takeover.Prepare(ctx, start) })
 	if errors.Is(err, errSignal) {
 		log.Info("stopped before the node has started; the next start repeats an unfinished import")

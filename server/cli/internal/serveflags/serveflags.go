@@ -38,6 +38,7 @@ type Flags struct {
 	LogOutputs          []string
 	EtcdFlags           bool
 	EtcdWALDir          string // where etcd has left its log; set only with EtcdFlags
+	EtcdForceNew        bool   // etcd's --force-new-cluster applies to this start
 	StatefulSet         bool
 	ZoneLabel           string
 

@@ -22,9 +22,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/fsys"
@@ -37,6 +39,7 @@ type Start struct {
 	Node      *muster.Config
 	EtcdFlags bool   // the node is started with etcd's flags
 	WALDir    string // etcd's flag --wal-dir
+	ForceNew  bool   // etcd's flag --force-new-cluster applies to imported or restored data
 	Log       *slog.Logger
 }
 
@@ -159,15 +162,19 @@ func (s Start) withEtcdFiles(ctx context.Context, r *memberRecord, now memberDir
 	if r.Member.Content == nothing {
 		isNew = now.Created.After(recovery.LastStart(dir))
 	}
+	alone := s.givesUp(ctx, seeds(etcd))
 	switch _, isMember := etcd.Members[etcd.Self]; {
 	case hasNode(dir) && !(etcd.Restored && isNew && now.mark.ID == ""):
 		return s.refuseTwoHistories(etcd)
-	case !etcd.Restored && (len(etcd.Members) > 1 || !isMember):
+	case !etcd.Restored && (len(etcd.Members) > 1 && !alone || !isMember):
 		return s.refuseCluster(etcd)
 	case etcd.HasV2Keys:
 		return s.refuseV2()
 	}
 	opt := restore.Options{Name: s.Node.Name, Cluster: s.Node.Cluster, Seeds: seeds(etcd)}
+	if alone {
+		opt.Seeds = ""
+	}
 	// Normally the founders are the members listed in etcd's files. But files that etcdutl restored without --name and
 	// --initial-cluster list only a member named "default", so each node would found its own cluster. In that case,
 	// take the founders from this node's flags.
@@ -180,6 +187,26 @@ func (s Start) withEtcdFiles(ctx context.Context, r *memberRecord, now memberDir
 	s.Log.Info("imported etcd's data", "revision", out.StartRevision, "alarms", out.Alarms)
 	*r, err = loadRecord(dir)
 	return err
+}
+
+// givesUp reports whether the node founds a cluster without the other members of its data, because of s.ForceNew.
+// peers has their addresses, separated by commas. If any of them accepts a connection, that could split the cluster.
+func (s Start) givesUp(ctx context.Context, peers string) bool {
+	if !s.ForceNew || peers == "" {
+		return false
+	}
+	for _, addr := range address.List(peers) {
+		dial, cancel := context.WithTimeout(ctx, 2*time.Second)
+		conn, err := address.Dial(dial, s.Node.Network, "tcp", addr)
+		cancel()
+		if err == nil {
+			_ = conn.Close() // nothing was sent
+			s.Log.Warn("--force-new-cluster has no effect while another member runs", "peer_addr", addr)
+			return false
+		}
+	}
+	s.Log.Warn("--force-new-cluster makes this member the only one; remove the flag", "previous_members", peers)
+	return true
 }
 
 // withoutEtcdFiles handles the case of [Prepare] in which etcd's "member" subdirectory is missing or was created by

@@ -121,6 +121,9 @@ func (s Start) restoreStaged(ctx context.Context, r *memberRecord) error {
 			"Restore the snapshot again, and replace that subdirectory as a whole.")
 	}
 	defer file.Close()
+	if s.givesUp(ctx, settings.Seeds) {
+		settings.Seeds, settings.Alone = "", s.Node.Name
+	}
 	out, err := restore.Run(ctx, restore.Opened{File: file}, dir, restore.Options{
 		Name: s.Node.Name, Cluster: s.Node.Cluster, Seeds: settings.Seeds,
 		BumpRevision: &settings.BumpRevision, MarkCompacted: &settings.MarkCompacted,
