@@ -115,7 +115,7 @@ func (c Config) addressFaults(fault func(string, ...any)) {
 	}
 	for _, a := range addrs(c.ClientAdvertise) {
 		if !isSocket(a) {
-			checkAddr(fault, "{node --advertise}", a, true)
+			c.checkAddr(fault, "{node --advertise}", a, true)
 		} else if _, path, _ := strings.Cut(a, "://"); path == "" {
 			fault("{node --advertise} %q: the path of the socket is missing", a)
 		}
@@ -139,7 +139,7 @@ func isPortZero(port string) bool { return strings.Trim(port, "0") == "" }
 // checkPeer is like checkAddr for a peer address. It also calls fault if the scheme of s,
 // http or https, contradicts c.PeerTLS.
 func (c Config) checkPeer(fault func(string, ...any), what wording.Name, s string, reachable bool) address.Address {
-	a, secure := checkAddr(fault, what, s, reachable), c.PeerTLS.on()
+	a, secure := c.checkAddr(fault, what, s, reachable), c.PeerTLS.on()
 	switch {
 	case a.Scheme == "https" && !secure:
 		fault("%s %q: without {--peer-tls-cert or --peer-auto-tls} members speak no TLS; set it, or leave https:// out", what, s)
@@ -151,12 +151,12 @@ func (c Config) checkPeer(fault func(string, ...any), what wording.Name, s strin
 
 // checkAddr parses the address s. If s is invalid, it calls fault with a message that names the given setting. If
 // reachable is true, it also rejects addresses that peers can't dial: port 0, and unspecified or multicast hosts.
-func checkAddr(fault func(string, ...any), what wording.Name, s string, reachable bool) address.Address {
+func (c Config) checkAddr(fault func(string, ...any), what wording.Name, s string, reachable bool) address.Address {
 	a, err := address.Parse(s)
 	switch {
 	case err != nil:
 		fault("%s %q %w", what, s, err)
-	case reachable && (address.Unspecified(a.Host) || net.ParseIP(a.Host).IsMulticast()):
+	case reachable && (address.Unspecified(a.Host) && !c.private.AdvertiseUnspecified || net.ParseIP(a.Host).IsMulticast()):
 		fault("%s %q: others can't reach %q; use an address that they can reach", what, s, a.Host)
 	case reachable && isPortZero(a.Port):
 		fault("%s %q: others can't reach port 0", what, s)

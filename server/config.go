@@ -188,7 +188,7 @@ func (a Auth) options(certNames bool) (etcdapi.Authentication, error) {
 // Limits bounds the size of requests, of responses in memory, and of the store.
 type Limits struct {
 	// TxnOps is the maximum number of operations in a transaction. Default: 128, as in
-	// etcd.
+	// etcd. The value -1 permits no operations.
 	TxnOps int
 	// RequestBytes is the maximum size of a write. Default: 1.5 MiB, as in etcd. The
 	// maximum is 32 MiB.
@@ -307,7 +307,7 @@ func (c Config) validate() error {
 		return invalid("request timeout %v: want a positive time", c.RequestTimeout)
 	case c.WatchProgressInterval < 0:
 		return invalid("interval of watch progress ({--watch-progress-notify-interval}) %v: want a positive time", c.WatchProgressInterval)
-	case limits.TxnOps < 0:
+	case limits.TxnOps < -1:
 		return invalid("{--max-txn-ops} %d: want a positive number", limits.TxnOps)
 	case limits.RequestBytes < 0 || limits.RequestBytes > etcdflags.MaxRequestBytes:
 		return invalid("{--max-request-bytes} %d: want 1 byte to 32 MiB (%d)", limits.RequestBytes, etcdflags.MaxRequestBytes)

@@ -9,7 +9,7 @@ import (
 
 func TestInvalidLimitsAreRefused(t *testing.T) {
 	for _, bad := range []Config{
-		{AutoCompaction: AutoCompaction{Period: 1, Revisions: 1}}, {Limits: Limits{TxnOps: -1}}, {Limits: Limits{RequestBytes: 32<<20 + 1}},
+		{AutoCompaction: AutoCompaction{Period: 1, Revisions: 1}}, {Limits: Limits{TxnOps: -2}}, {Limits: Limits{RequestBytes: 32<<20 + 1}},
 		{Limits: Limits{RequestBytes: -1}},
 	} {
 		if err := bad.withDefaults().validate(); !errors.Is(err, muster.ErrConfig) {

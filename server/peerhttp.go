@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"strconv"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
@@ -20,11 +21,11 @@ type peerMember struct {
 	ClientURLs []string `json:"clientURLs,omitzero"`
 }
 
-// servePeerHTTP implements [startup.Options.PeerHTTP]. It answers GET /members and GET /version as
-// etcd's peer port does. Patroni uses the first to find the client addresses.
+// servePeerHTTP implements [startup.Options.PeerHTTP]. It answers the requests that tools send to etcd's peer port,
+// but not those of etcd's peer protocol. Patroni uses /members to find the client addresses.
 func (c *callbacks) servePeerHTTP(request io.Reader, response io.Writer) bool {
 	r, err := http.ReadRequest(bufio.NewReader(request))
-	if err != nil || r.URL.Path != "/members" && r.URL.Path != "/version" {
+	if err != nil || r.URL.Path != "/members" && r.URL.Path != "/version" && r.URL.Path != "/raft/probing" {
 		return false
 	}
 	header := http.Header{"Content-Type": {"text/plain; charset=utf-8"}}
@@ -36,6 +37,8 @@ func (c *callbacks) servePeerHTTP(request io.Reader, response io.Writer) bool {
 		code, body = http.StatusMethodNotAllowed, []byte("Method Not Allowed\n")
 	case r.URL.Path == "/version":
 		code, body = jsonBody(header, versions())
+	case r.URL.Path == "/raft/probing":
+		code, body = jsonBody(header, map[string]any{"OK": true, "Now": time.Now()})
 	case s == nil:
 		code, body = http.StatusServiceUnavailable, []byte("This node is starting.\n")
 	default:
@@ -79,6 +82,6 @@ func toPeerMembers(members []*pb.Member) []peerMember {
 // jsonBody returns the status code and the body of a successful response in JSON.
 func jsonBody(header http.Header, v any) (code int, body []byte) {
 	header.Set("Content-Type", "application/json")
-	body, _ = json.Marshal(v) // v has only strings and numbers
+	body, _ = json.Marshal(v) // v has only plain values
 	return http.StatusOK, append(body, '\n')
 }

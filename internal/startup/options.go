@@ -31,6 +31,9 @@ type Options struct {
 	AdoptClusterName bool
 	// Rename lets a member start under another name than that in its data directory. It then takes the new name.
 	Rename bool
+	// AdvertiseUnspecified permits hosts such as 0.0.0.0 in advertised addresses and seeds. They reach the machine of
+	// whoever dials them.
+	AdvertiseUnspecified bool
 	// Readvertise chooses the peer address that an existing member advertises after a restart. It gets the stored
 	// membership and this member's entry, and returns host:port, or "" for the configured address.
 	Readvertise func(self cluster.Member, all replicated.Membership) string

@@ -118,7 +118,7 @@ func loadEnvironment(flags *pflag.FlagSet, env map[string]string) (warnings []st
 }
 
 func loadFile(flags *pflag.FlagSet, path string) error {
-	top, err := ReadYAML(path, RefuseRepeats)
+	top, err := ReadYAML(path, nil)
 	if err != nil {
 		return fmt.Errorf("configuration file: %w", err)
 	}

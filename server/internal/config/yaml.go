@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -13,17 +14,6 @@ import (
 	"github.com/musterhq/muster/internal/textfile"
 )
 
-// Repeats says what [ReadYAML] does with a key that has several values.
-type Repeats int
-
-const (
-	// RefuseRepeats follows the YAML standard: a key is given once, and overrides the keys of a merge (<<).
-	RefuseRepeats Repeats = iota
-	// LastValueWins follows etcd: the last value or list counts, even if it comes from a merge. A repeated section, and
-	// a null that repeats a key, are still refused: both would silently drop settings.
-	LastValueWins
-)
-
 // maxExpanded limits the size of a file in bytes, with each alias replaced by its value. Aliases of aliases let a small
 // file grow exponentially.
 const maxExpanded = 4 * textfile.MaxSettings
@@ -31,31 +21,46 @@ const maxExpanded = 4 * textfile.MaxSettings
 // ReadYAML returns the top node of a configuration file, or nil if the file is empty. The result has no aliases, merge
 // keys or repeated keys, and its lists have no nulls. The caller must treat a key as unset if its value [IsNull].
 //
-// A further document is an error, unless it is empty. Errors name the file and the line.
-func ReadYAML(path string, repeats Repeats) (*yaml.Node, error) {
+// Errors name the file and the line. If warn is nil, a key is given once and overrides the keys of a merge (<<), as the
+// YAML standard says. Invisible characters are errors, and so is any text after the first document.
+//
+// Otherwise ReadYAML follows etcd: it passes those two errors to warn, and the last value of a key counts, even if it
+// comes from a merge. It still refuses a repeated key that unsets a setting, such as that of client certificates.
+func ReadYAML(path string, warn func(error)) (*yaml.Node, error) {
 	text, err := textfile.ReadSettings(path)
 	if err != nil {
 		return nil, err
 	}
-	if err := checkVisible(path, text); err != nil {
-		return nil, err
+	doubt := checkVisible(path, text)
+	var first yaml.Node
+	documents := yaml.NewDecoder(strings.NewReader(text))
+	if err := documents.Decode(&first); err != nil && !errors.Is(err, io.EOF) {
+		return nil, cmp.Or(doubt, syntaxError(path, text, err))
 	}
-	var top *yaml.Node
-	for documents := yaml.NewDecoder(strings.NewReader(text)); ; {
+	if doubt = cmp.Or(doubt, checkRest(path, text, documents)); doubt != nil {
+		if warn == nil {
+			return nil, doubt
+		}
+		warn(doubt)
+	}
+	if len(first.Content) == 0 || IsNull(first.Content[0]) {
+		return nil, nil
+	}
+	r := resolver{path: path, lastWins: warn != nil, sizes: map[*yaml.Node]int{}}
+	return r.resolve(first.Content[0])
+}
+
+// checkRest returns an error unless the remaining documents of a file are empty.
+func checkRest(path, text string, documents *yaml.Decoder) error {
+	for {
 		var doc yaml.Node
 		switch err := documents.Decode(&doc); {
 		case errors.Is(err, io.EOF):
-			if top == nil || IsNull(top) {
-				return nil, nil
-			}
-			r := resolver{path: path, repeats: repeats, sizes: map[*yaml.Node]int{}}
-			return r.resolve(top)
+			return nil
 		case err != nil:
-			return nil, syntaxError(path, text, err)
-		case top == nil:
-			top = doc.Content[0]
+			return syntaxError(path, text, err)
 		case !IsNull(doc.Content[0]):
-			return nil, fmt.Errorf("%s:%d: a further YAML document begins here, but all settings must be in the first; "+
+			return fmt.Errorf("%s:%d: a further YAML document begins here, but all settings must be in the first; "+
 				"delete the --- to apply the settings that follow it, or delete those settings", path, doc.Line)
 		}
 	}
@@ -98,10 +103,10 @@ func syntaxError(path, text string, err error) error {
 
 // resolver replaces the aliases and merge keys of a YAML document, in place. All aliases of an anchor share its node.
 type resolver struct {
-	path    string
-	repeats Repeats
-	size    int                // expanded size of the nodes so far
-	sizes   map[*yaml.Node]int // expanded size of each node with an anchor, once that node is resolved
+	path     string
+	lastWins bool               // a key may be repeated, as in etcd
+	size     int                // expanded size of the nodes so far
+	sizes    map[*yaml.Node]int // expanded size of each node with an anchor, once that node is resolved
 }
 
 // resolve returns the node that n stands for. It must be called for the nodes in the order of the file.
@@ -178,7 +183,7 @@ func (r *resolver) merge(mapping *yaml.Node) error {
 				return err
 			}
 			for merged := range slices.Chunk(source.Content, 2) {
-				set(merged, given[merged[0].Value] == nil || r.repeats == LastValueWins)
+				set(merged, given[merged[0].Value] == nil || r.lastWins)
 			}
 		}
 	}
@@ -187,8 +192,16 @@ func (r *resolver) merge(mapping *yaml.Node) error {
 
 // mayRepeat reports whether a key with the value first may be given again with the value next.
 func (r *resolver) mayRepeat(key, first, next *yaml.Node) bool {
-	dropsSettings := first.Kind == yaml.MappingNode || IsNull(next) && !IsNull(first)
-	return r.repeats == LastValueWins && (key.Tag == "!!merge" || !dropsSettings)
+	unsets := IsNull(next) && !IsNull(first)
+	if first.Kind == yaml.MappingNode {
+		for old := range slices.Chunk(first.Content, 2) {
+			unsets = unsets || !IsNull(old[1]) && !slices.ContainsFunc(slices.Collect(slices.Chunk(next.Content, 2)),
+				func(pair []*yaml.Node) bool {
+					return len(pair) == 2 && pair[0].Value == old[0].Value && !IsNull(pair[1])
+				})
+		}
+	}
+	return r.lastWins && (key.Tag == "!!merge" || !unsets)
 }
 
 func (r *resolver) errorf(n *yaml.Node, format string, args ...any) error {

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,15 +11,20 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// read returns what ReadYAML finds in a file with the given text, on one line.
-func read(t *testing.T, text string, repeats Repeats) (string, error) {
+// read returns what ReadYAML finds in a file with the given text, on one line. The error includes any warning.
+func read(t *testing.T, text string, likeEtcd bool) (string, error) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	top, err := ReadYAML(path, repeats)
-	return describe(top), err
+	var warn func(error)
+	var warning error
+	if likeEtcd {
+		warn = func(err error) { warning = err }
+	}
+	top, err := ReadYAML(path, warn)
+	return describe(top), errors.Join(err, warning)
 }
 
 func describe(n *yaml.Node) string {
@@ -50,9 +56,9 @@ func TestAliasesAndMergesAreResolved(t *testing.T) {
 		"'<<': 1\n":                           "{<< 1}",
 		"a: |\n  ---\n":                       "{a ---\n}",
 	} {
-		for _, repeats := range []Repeats{RefuseRepeats, LastValueWins} {
+		for _, likeEtcd := range []bool{false, true} {
 			for _, form := range []string{text, "\ufeff" + strings.ReplaceAll(text, "\n", "\r\n"), "---\n" + text + "\n...\n", text + "\n---\n"} {
-				if got, err := read(t, form, repeats); err != nil || got != want {
+				if got, err := read(t, form, likeEtcd); err != nil || got != want {
 					t.Errorf("%q: got %q (%v), want %q", form, got, err, want)
 				}
 			}
@@ -60,7 +66,7 @@ func TestAliasesAndMergesAreResolved(t *testing.T) {
 	}
 }
 
-func TestFileIsReadWholeOrRefused(t *testing.T) {
+func TestFileIsReadWholeOrReported(t *testing.T) {
 	nested := "a0: &a0 [x, x]\n"
 	for i := range 70 {
 		nested += fmt.Sprintf("a%d: &a%[1]d [*a%d, *a%[2]d]\n", i+1, i)
@@ -84,8 +90,8 @@ func TestFileIsReadWholeOrRefused(t *testing.T) {
 		nested:                      "file:20: aliases and merges expand the file",
 		long:                        "file:2: aliases and merges expand the file",
 	} {
-		for _, repeats := range []Repeats{RefuseRepeats, LastValueWins} {
-			if _, err := read(t, text, repeats); err == nil || !strings.Contains(err.Error(), want) {
+		for _, likeEtcd := range []bool{false, true} {
+			if _, err := read(t, text, likeEtcd); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%.40q: got %v, want %s", text, err, want)
 			}
 		}
@@ -99,9 +105,10 @@ func TestLastValueWinsOnlyInEtcdsFile(t *testing.T) {
 		{"a:\n'a': 2\n", `file:2: key "a" is given twice, first in line 1`, "{a 2}"},
 		{"<<: {a: 1}\n<<: {a: 2}\n", `file:2: key "<<" is given twice, first in line 1`, "{a 2}"},
 		{"a: 1\n<<: {a: 2}\n", "{a 1}", "{a 2}"},
+		{"a: {b: 1, c: ~}\na: {b: 2}\n", `file:2: key "a" is given twice, first in line 1`, "{a {b 2}}"},
 	} {
-		for repeats, want := range map[Repeats]string{RefuseRepeats: tt.own, LastValueWins: tt.etcd} {
-			if got, err := read(t, tt.text, repeats); got != want && (err == nil || !strings.Contains(err.Error(), want)) {
+		for likeEtcd, want := range map[bool]string{false: tt.own, true: tt.etcd} {
+			if got, err := read(t, tt.text, likeEtcd); got != want && (err == nil || !strings.Contains(err.Error(), want)) {
 				t.Errorf("%q: got %q (%v), want %s", tt.text, got, err, want)
 			}
 		}

@@ -81,6 +81,35 @@ func TestSettings(t *testing.T) {
 				"--insecure-skip-tls-verify", "--dial-timeout=20s", "--command-timeout=20s", "get", "key")
 			c.check(err)
 		}},
+		{name: "a Unix socket beside TCP between members", steps: func(c *cluster) {
+			dir, err := os.MkdirTemp("", "") // the path of a socket must be short
+			c.check(err)
+			c.Cleanup(func() { os.RemoveAll(dir) })
+			all := c.founders(2)
+			all[0].initial = append(all[0].initial, "--listen-peer-urls=unix://"+dir+"/peer,"+all[0].PeerURL())
+			c.startAll(all...)
+			c.expectCluster(all...)
+			_, err = os.Stat(dir + "/peer")
+			c.check(err)
+		}},
+		{name: "0.0.0.0 is advertised as given", steps: func(c *cluster) {
+			m := c.newMember()
+			const client, peer = "http://0.0.0.0:1", "http://0.0.0.0:2"
+			m.initial = []string{"--advertise-client-urls=" + client, "--initial-advertise-peer-urls=" + peer}
+			c.startAll(m)
+			if got := m.list()[0]; got.ClientURLs[0] != client || got.PeerURLs[0] != peer {
+				c.Errorf("listed: %v", got)
+			}
+		}},
+		{name: "no operations in a transaction", members: 1, flags: []string{"--max-txn-ops=0"}, steps: func(c *cluster) {
+			err := c.members[0].call(func(ctx context.Context, api api) error {
+				_, err := api.Txn(ctx, &pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte("key")}}})
+				return err
+			})
+			if err == nil || !strings.Contains(err.Error(), "too many operations") {
+				c.Errorf("got %v", err)
+			}
+		}},
 		{name: "Unix sockets between members", steps: func(c *cluster) {
 			dir, err := os.MkdirTemp("", "") // the path of a socket must be short
 			c.check(err)
@@ -131,6 +160,9 @@ func TestPeerPort(t *testing.T) {
 			header := c.getJSON(m.PeerURL()+"/members", nil, &got)
 			if !reflect.DeepEqual(got, want) || header.Get("X-Etcd-Cluster-ID") != strconv.FormatUint(m.status().Header.ClusterId, 16) {
 				c.Errorf("got %v with %v, want %v", got, header, want)
+			}
+			if _, body, err := get(m.PeerURL()+"/raft/probing", nil); !strings.Contains(string(body), `"OK":true`) { //nolint:bodyclose // closed
+				c.Errorf("the probe gives %s, %v", body, err)
 			}
 			var version map[string]string
 			if c.getJSON(m.PeerURL()+"/version", nil, &version); version["etcdserver"] != m.status().Version {

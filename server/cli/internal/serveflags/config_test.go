@@ -148,7 +148,7 @@ func TestUnreadableFileNamesLineAndRemedy(t *testing.T) {
 		"```yaml\nname: n1\n```\n":                         "muster.yaml:1: ``` is not YAML; delete the line",
 		strings.Repeat("#", 1<<20+1):                       "muster.yaml has more than 1024 KiB",
 	} {
-		if _, err := config.ReadYAML(write(t, file), config.RefuseRepeats); err == nil || !strings.Contains(err.Error(), says) {
+		if _, err := config.ReadYAML(write(t, file), nil); err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("%.20q: %v; want %s", file, err, says)
 		}
 	}

@@ -1,6 +1,7 @@
 package serveflags
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -111,7 +112,10 @@ func TestSeveralPeerURLs(t *testing.T) {
 		"the loopback interface's": {[]string{"--initial-cluster=default=http://127.0.0.1:2380",
 			"--initial-advertise-peer-urls=http://LOCALHOST:2380"}, "localhost:2380", "127.0.0.1:2380", "", ""},
 		"every address of a machine": {[]string{"--initial-cluster=default=http://0.0.0.0:2380",
-			"--initial-advertise-peer-urls=http://0.0.0.0:2380"}, "localhost:2380", "*:2380", "", "is not an address"},
+			"--initial-advertise-peer-urls=http://0.0.0.0:2380"}, "localhost:2380", "0.0.0.0:2380", "", ""},
+		"nothing is advertised": {[]string{"--listen-peer-urls=http://0.0.0.0:2380"}, "0.0.0.0:2380", "*:2380", "", ""},
+		"TCP and a Unix socket": {[]string{"--listen-peer-urls=http://127.0.0.1:1,unix://localhost:2"},
+			"127.0.0.1:1,localhost:2", "127.0.0.1:1", "", ""},
 	} {
 		r, cfg, err := parseEtcd(t, nil, tt.args...)
 		if err != nil {
@@ -179,7 +183,6 @@ func TestEtcdsFlagsThatCantBeHad(t *testing.T) {
 			"--peer-cert-file=c", "--peer-key-file=k", "--peer-client-cert-auth"}},
 		{"--trusted-ca-file", []string{secureClients, "--cert-file=c", "--key-file=k", "--client-cert-auth"}},
 		{"--trusted-ca-file", []string{secureClients, "--cert-file=c", "--key-file=k", "--client-cert-auth=True"}},
-		{"either TCP or Unix sockets", []string{"--listen-peer-urls=http://127.0.0.1:1,unix://localhost:2"}},
 		{"for two members", []string{"--initial-cluster=default=http://localhost:2380,b=http://localhost:2380"}},
 		{"want http://HOST:PORT", []string{"--listen-client-urls=localhost:2379"}},
 		{"must contain b=http://localhost:2380", []string{"--name=b", "--initial-cluster=a=http://localhost:2380"}},
@@ -194,6 +197,32 @@ func TestEtcdsFlagsThatCantBeHad(t *testing.T) {
 	// Both faults at once.
 	if _, _, err := parseEtcd(t, nil, "--discovery=d", "--initial-cluster-state=old"); err == nil || strings.Count(err.Error(), "\n") != 1 {
 		t.Errorf("%v", err)
+	}
+}
+
+// A member doesn't need the flags with which it has found its cluster.
+func TestV2DiscoveryIsRefusedOnlyAtTheFirstStart(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.Mkdir(filepath.Join(dir, "member"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	r, cfg, err := parseEtcd(t, nil, "--discovery=http://d", "--data-dir="+dir)
+	if err != nil || r.NoCluster == nil || cfg.Node.Single {
+		t.Errorf("%+v, %+v, %v", r, cfg.Node, err)
+	}
+}
+
+// As in etcd, the default data directory follows the name.
+func TestDefaultDataDirBesideAnother(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := errors.Join(os.MkdirAll("db.etcd/member", 0o700), os.MkdirAll(".etcd/member", 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	for name, warns := range map[string]bool{"db": false, "": false, "db.example.test": true} {
+		r, cfg, err := parseEtcd(t, nil, "--name="+name)
+		if err != nil || cfg.Node.DataDir != name+".etcd" || strings.Contains(fmt.Sprint(r.Notes), "set --data-dir") != warns {
+			t.Errorf("%q: %s, %+v, %v", name, cfg.Node.DataDir, r, err)
+		}
 	}
 }
 
@@ -293,7 +322,6 @@ discovery-config: {token: "", client: {endpoints: []}}
 		"name: {a: b}\n":                 ":1: name: want a value",
 		"- name\n":                       ":1: want lines of",
 		"peer-transport-security: [a]\n": ":1: peer-transport-security: want lines of",
-		"name: a\n---\nname: b\n":        ":2: a further YAML document",
 		"&a {<<: *a}\n":                  ":1: the alias *a is part of its own value",
 		"a: *b\n":                        "unknown anchor",
 		"discovery-config: {client: {endpoints: [h:1]}}\n": "set both, or none",
@@ -303,6 +331,10 @@ discovery-config: {token: "", client: {endpoints: []}}
 		if _, _, err := parseFile(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", text, err, want)
 		}
+	}
+	if r, cfg, err := parseFile("name: a\n---\nname: b\n"); err != nil || cfg.Node.Name != "a" ||
+		!strings.Contains(fmt.Sprint(r.Notes), ":2: a further YAML document") {
+		t.Errorf("a second document: %+v, %v", r, err)
 	}
 	if _, cfg, err := parseFile("name: a\nx: &x {name: b, heartbeat-interval: 50}\n<<: *x\n"); err != nil ||
 		cfg.Node.HeartbeatInterval != 50*time.Millisecond {

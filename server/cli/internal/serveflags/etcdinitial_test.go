@@ -90,6 +90,7 @@ func TestAddressOfARestartedMember(t *testing.T) {
 	for _, tt := range []struct{ name, listen, flag, stored, movesTo, want string }{
 		{"outdated flag", "192.0.2.1:1", "192.0.2.9:1", "a.example.org:1", "", "a.example.org:1"},
 		{"outdated flag, all interfaces", "0.0.0.0:1", "localhost:1", "127.0.0.2:1", "", "127.0.0.2:1"},
+		{"0.0.0.0 in the flag, behind NAT", "0.0.0.0:1", "0.0.0.0:1", "192.0.2.1:7", "", "192.0.2.1:7"},
 		{"no flag, behind NAT", "0.0.0.0:1", "", "192.0.2.1:7", "", "192.0.2.1:7"},
 		{"updated, outdated flag", "192.0.2.2:1", "192.0.2.1:1", "192.0.2.1:1", "192.0.2.2:1", "192.0.2.2:1"},
 		{"updated, behind NAT", "0.0.0.0:1", "192.0.2.2:7", "192.0.2.1:7", "192.0.2.2:7", "192.0.2.2:7"},

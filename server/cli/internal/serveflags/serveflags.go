@@ -315,7 +315,7 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 	cfg.Backup.S3VirtualHosted = f.virtualHosted()
 	cfg.Audit.NoReads = !f.auditReads
 	switch { // package server takes zero for the default
-	case cfg.Limits.TxnOps < 1:
+	case cfg.Limits.TxnOps < 1 && !f.EtcdFlags:
 		return cfg, wording.Errorf("{--max-txn-ops} %d: must be at least 1", cfg.Limits.TxnOps)
 	case cfg.Limits.Watches < 1:
 		return cfg, wording.Errorf("{--max-watches} %d: must be at least 1", cfg.Limits.Watches)

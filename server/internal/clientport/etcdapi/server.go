@@ -141,7 +141,7 @@ type Config struct {
 	// clientv3.WithRequireLeader end after 2.5 election timeouts without a leader.
 	ElectionTimeout time.Duration
 	Auth            Authentication
-	// MaxTxnOps limits the operations of a transaction. The default is [kv.MaxTxnOps].
+	// MaxTxnOps limits the operations of a transaction. The default is [kv.MaxTxnOps]; -1 permits none.
 	MaxTxnOps int
 	// MaxWatches limits the watches of all streams together. The default is [DefaultMaxWatches].
 	MaxWatches int
@@ -213,7 +213,7 @@ type Server struct {
 func New(cfg Config) *Server {
 	cfg.MaxRequestBytes = cmp.Or(cfg.MaxRequestBytes, DefaultMaxRequestBytes)
 	cfg.ProgressInterval = max(cmp.Or(cfg.ProgressInterval, DefaultProgressInterval), minProgressInterval)
-	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, kv.MaxTxnOps)
+	cfg.MaxTxnOps = max(cmp.Or(cfg.MaxTxnOps, kv.MaxTxnOps), 0)
 	cfg.MaxWatches = cmp.Or(cfg.MaxWatches, DefaultMaxWatches)
 	cfg.MaxStreams = cmp.Or(cfg.MaxStreams, DefaultMaxStreams)
 	s := &Server{

@@ -30,9 +30,6 @@ func (t *translator) urls(flag, list string) []*url.URL {
 			return nil
 		case isSocket(u) && u.Opaque+u.Host+u.Path != "":
 			u.Host, u.Opaque, u.Path = u.Opaque+u.Host+u.Path, "", "" // the file name
-			if strings.Contains(flag, "peer") || flag == "initial-cluster" {
-				u.Host = t.sockets.add(u.Host)
-			}
 		case u.Scheme != "http" && u.Scheme != "https" || u.Port() == "" || u.Path != "" && u.Path != "/":
 			t.errorf("--%s %q: want http://HOST:PORT or https://HOST:PORT", flag, s)
 			return nil
@@ -43,6 +40,9 @@ func (t *translator) urls(flag, list string) []*url.URL {
 				return nil
 			}
 			u.Host = a.Lower().String()
+		}
+		if strings.Contains(flag, "peer") || flag == "initial-cluster" {
+			t.network.add(u)
 		}
 		all = append(all, u)
 	}
@@ -55,16 +55,15 @@ func isSecure(u *url.URL) bool { return u.Scheme == "https" || u.Scheme == "unix
 
 func isPlain(u *url.URL) bool { return !isSecure(u) }
 
-// advertised replaces an unspecified host, such as 0.0.0.0, by an address of this
-// machine: others can't connect to 0.0.0.0, but many manifests advertise it.
-func (t *translator) advertised(flag string, u *url.URL) string {
-	if isSocket(u) || !address.Unspecified(u.Hostname()) {
-		return u.Host
+// defaultURL returns the URL to advertise for a listener if no flag gives one. As in etcd, an address of this machine
+// takes the place of an unspecified host, such as 0.0.0.0.
+func defaultURL(listen *url.URL) *url.URL {
+	u := &url.URL{Scheme: listen.Scheme, Host: listen.Host}
+	if !isSocket(u) && address.Unspecified(u.Hostname()) {
+		addrs, _ := net.InterfaceAddrs() // after an error, the loopback address remains
+		u.Host = net.JoinHostPort(firstGlobal(addrs), u.Port())
 	}
-	addrs, _ := net.InterfaceAddrs() // after an error, the loopback address remains
-	host := firstGlobal(addrs)
-	t.note("--%s %s is not an address that others can connect to; %s is advertised instead", flag, u, host)
-	return net.JoinHostPort(host, u.Port())
+	return u
 }
 
 // firstGlobal returns the first global IPv4 address, or else the first global IPv6
@@ -87,21 +86,18 @@ func firstGlobal(addrs []net.Addr) string {
 // clientAddresses sets the addresses for clients and for metrics. It reports whether one of them uses TLS.
 func (t *translator) clientAddresses() (secure bool) {
 	listen := t.urls("listen-client-urls", t.valueOr("listen-client-urls", clientURL))
-	advertise := listen[:min(len(listen), 1)]
+	var advertise []*url.URL
+	if a := t.given["advertise-client-urls"]; a != "" {
+		advertise = t.urls("advertise-client-urls", a)
+	} else if len(listen) > 0 {
+		advertise = []*url.URL{defaultURL(listen[0])}
+	}
 	if more := t.given["listen-client-http-urls"]; more != "" {
 		listen = slices.Concat(listen, t.urls("listen-client-http-urls", more))
 	}
-	if a := t.given["advertise-client-urls"]; a != "" {
-		advertise = t.urls("advertise-client-urls", a)
-	}
-	var advertised []string
-	for _, u := range advertise {
-		if isSocket(u) || u.Port() != "0" { // else the server advertises the port that the system chooses
-			advertised = append(advertised, u.Scheme+"://"+t.advertised("advertise-client-urls", u))
-		}
-	}
 	t.set("listen", join(listen))
-	t.set("advertise", strings.Join(advertised, ","))
+	// For port 0, the server advertises the port that the system chooses.
+	t.set("advertise", join(slices.DeleteFunc(advertise, func(u *url.URL) bool { return !isSocket(u) && u.Port() == "0" })))
 	if list := t.given["listen-metrics-urls"]; list != "" {
 		metrics := t.urls("listen-metrics-urls", list)
 		t.set("listen-metrics", join(metrics))
@@ -164,10 +160,6 @@ func (t *translator) peers() {
 	}
 	var addrs []string
 	for _, u := range t.peerListen {
-		if isSocket(u) != isSocket(t.peerListen[0]) {
-			t.errorf("--listen-peer-urls %s: members use either TCP or Unix sockets", t.given["listen-peer-urls"])
-			return
-		}
 		if !slices.Contains(addrs, u.Host) {
 			addrs = append(addrs, u.Host)
 		}

@@ -62,7 +62,7 @@ type translator struct {
 	hasData    bool       // the node has founded or joined a cluster, or was restored
 	peerListen []*url.URL // --listen-peer-urls
 	peerAddr   string     // the peer address that the flags state, or "" if they state none
-	sockets    sockets
+	network    peerNetwork
 }
 
 // Parse translates etcd's arguments and environment variables, and stores the result in the
@@ -72,7 +72,7 @@ type translator struct {
 // If there is a configuration file, edit may change the settings that were read from the
 // file. Their keys are the names of etcd's flags.
 func Parse(args []string, env map[string]string, serve *pflag.FlagSet, edit func(map[string]string)) (*Result, error) {
-	t := &translator{given: map[string]string{}, sources: map[string]string{}, serve: serve, sockets: sockets{}}
+	t := &translator{given: map[string]string{}, sources: map[string]string{}, serve: serve}
 	t.Configure = t.configure
 	t.hasToken = env["MUSTER_TOKEN"] != "" || env["MUSTER_TOKEN_FILE"] != ""
 	set := flag.NewFlagSet("etcd", flag.ContinueOnError)
@@ -172,8 +172,6 @@ func (t *translator) translate() {
 	for _, name := range slices.Sorted(maps.Keys(t.given)) {
 		v := t.given[name]
 		switch {
-		case refused[name] != "" && v != "" && !isFalse(v):
-			t.errorf("--%s is not supported: %s", name, strings.ReplaceAll(refused[name], "`", ""))
 		case slices.Contains(alwaysOn, name):
 			t.alwaysOn(name)
 		case slices.Contains(ignored, name) && v != "" && name+"="+v != "proxy=off", slices.Contains(ignoredBools, name) && !isFalse(v):
@@ -202,13 +200,13 @@ func (t *translator) configure(c *muster.Config) {
 	if t.existing {
 		options.InitialState = startup.StateExisting
 	}
-	options.Rename, options.Readvertise = true, t.readvertise
+	options.Rename, options.AdvertiseUnspecified, options.Readvertise = true, true, t.readvertise
 	if t.isSolitary() {
 		foundAtOnce(c, t.peerListen[0].Port())
 	}
 	c.PeerTLS.Rolling, c.PeerTLS.PlainPeers = true, t.plainPeers()
-	if isSocket(t.peerListen[0]) {
-		c.Network = t.sockets
+	if t.network.hasSocket {
+		c.Network = &t.network
 	}
 }
 
@@ -251,6 +249,9 @@ func (t *translator) set(flag, v string) {
 func (t *translator) identity() {
 	name := t.valueOr("name", "default")
 	dir := t.valueOr("data-dir", name+".etcd")
+	if v, given := t.given["name"]; given && v == "" && hasStarted(".etcd") { // as in --name=$UNSET
+		dir = t.valueOr("data-dir", ".etcd")
+	}
 	t.set("name", name)
 	t.set("data-dir", dir)
 	t.set("cluster", t.valueOr("initial-cluster-token", "etcd-cluster"))

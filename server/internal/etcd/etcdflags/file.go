@@ -36,7 +36,7 @@ var otherNames = map[string]string{
 // readFile reads etcd's configuration file: YAML with flags as keys, some of them in
 // sections. Like etcd, it ignores unknown keys, but a note lists them.
 func (t *translator) readFile(path string) {
-	top, err := config.ReadYAML(path, config.LastValueWins)
+	top, err := config.ReadYAML(path, func(doubt error) { t.note("--config-file %v", doubt) })
 	if err != nil {
 		t.errorf("--config-file: %w", err)
 		return

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/replicated"
 )
 
@@ -58,8 +59,9 @@ func (t *translator) cluster() {
 	failures := len(t.errs)
 	members, listed := t.initialCluster()
 	own := t.ownURL(listed)
-	if isSocket(own) != isSocket(t.peerListen[0]) && len(members) > 1 {
-		t.errorf("--listen-peer-urls and --initial-cluster: members use either TCP or Unix sockets")
+	if v := t.given["discovery"]; v != "" && !isFalse(v) { // without the flag, each member would found its own cluster
+		t.errorf("--discovery is not supported: etcd 3.7 has no v2 discovery either; " +
+			"use --initial-cluster, --discovery-srv or --discovery-endpoints")
 	}
 	if own.Port() != "0" { // else the system chooses the port
 		t.set("peer-advertise", own.Host)
@@ -91,7 +93,6 @@ func (t *translator) initialCluster() (members map[string]string, own []*url.URL
 			return nil, nil
 		}
 		u := urls[0]
-		u.Host = t.advertised("initial-cluster", u)
 		if name = cmp.Or(strings.TrimSpace(name), "="+u.Host); name == t.valueOr("name", "default") {
 			own = append(own, u)
 		}
@@ -108,10 +109,8 @@ func (t *translator) ownURL(listed []*url.URL) *url.URL {
 		urls = t.urls(flag, t.given[flag])
 	}
 	if len(urls) == 0 {
-		return &url.URL{Scheme: t.peerListen[0].Scheme, Host: t.advertised("listen-peer-urls", t.peerListen[0])}
-	}
-	for _, u := range urls {
-		u.Host = t.advertised(flag, u)
+		t.network.ownIsSocket = isSocket(t.peerListen[0])
+		return defaultURL(t.peerListen[0])
 	}
 	own := urls[0]
 	if i := matchingURL(listed, urls); i >= 0 {
@@ -119,7 +118,9 @@ func (t *translator) ownURL(listed []*url.URL) *url.URL {
 	} else if len(listed) > 0 && !t.Started && t.existing {
 		own = listed[0] // as in etcd: `member add` has registered this address
 	}
-	t.peerAddr = own.Host
+	if t.network.ownIsSocket = isSocket(own); !address.Unspecified(own.Hostname()) { // a member must not move to 0.0.0.0
+		t.peerAddr = own.Host
+	}
 	return own
 }
 
@@ -148,6 +149,11 @@ func (t *translator) seeds(members map[string]string, listed []*url.URL, own *ur
 		t.NoCluster = errNobodyToJoin
 	default:
 		t.set("single", "true")
+		// Several members may share a working directory, so other data is no reason to refuse the start.
+		if others, _ := filepath.Glob("*.etcd/member"); len(others) > 0 && !t.Started && t.given["data-dir"] == "" {
+			t.note("this member starts without data in %s.etcd; if its name has changed, set --data-dir to its previous directory, such as %s",
+				name, filepath.Dir(others[0]))
+		}
 	}
 }
 
@@ -172,7 +178,7 @@ func (t *translator) readvertise(self cluster.Member, all replicated.Membership)
 // addresses, separated by commas. name is the member that is restored. The result is "" if no
 // other member is listed.
 func RestoreSeeds(initialCluster, name string) (string, error) {
-	t := &translator{given: map[string]string{"initial-cluster": initialCluster, "name": name}, sockets: sockets{}}
+	t := &translator{given: map[string]string{"initial-cluster": initialCluster, "name": name}}
 	members, own := t.initialCluster()
 	switch {
 	case len(t.errs) > 0:
@@ -190,7 +196,7 @@ func PeerURLs(initialCluster string) (map[string][]string, error) {
 	if initialCluster == "" {
 		return nil, nil
 	}
-	t := &translator{sockets: sockets{}}
+	t := &translator{}
 	members := map[string][]string{}
 	for _, part := range split(initialCluster) {
 		name, addr, _ := strings.Cut(part, "=")

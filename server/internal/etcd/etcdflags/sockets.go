@@ -1,35 +1,62 @@
 package etcdflags
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"hash/crc32"
 	"net"
+	"net/url"
 
 	"github.com/musterhq/muster/internal/address"
 )
 
-// sockets is a [muster.Network] of Unix sockets that maps peer addresses to socket paths. An unmapped address is itself
-// used as the path, as in etcd's unix://localhost:2380.
-type sockets map[string]string
+// peerNetwork is a [muster.Network] for peer URLs of which some are Unix sockets.
+type peerNetwork struct {
+	files map[string]string // the path of the socket for each peer address in the flags; "" for TCP
+	// hasSocket is set if a flag has a Unix socket.
+	hasSocket bool
+	// ownIsSocket is set if this member advertises a Unix socket. An address that no flag has is then the path of a
+	// socket too, as in etcd's unix://localhost:2380.
+	ownIsSocket bool
+}
 
-// add registers a Unix socket path and returns a host:port alias for it, since peer addresses must have that form.
-func (s sockets) add(file string) string {
-	if a, err := address.Parse(file); err == nil && a.Host != "" && a.Port != "0" && a.Lower().String() == file {
-		return file
+// add registers a peer URL. Peer addresses must have the form host:port, so add replaces any other path of a socket in
+// u.Host by an alias.
+func (n *peerNetwork) add(u *url.URL) {
+	file := ""
+	if isSocket(u) {
+		file, n.hasSocket = u.Host, true
+		if a, err := address.Parse(file); err != nil || a.Host == "" || a.Port == "0" || a.Lower().String() != file {
+			u.Host = fmt.Sprintf("socket-%08x:1", crc32.ChecksumIEEE([]byte(file)))
+		}
 	}
-	addr := fmt.Sprintf("socket-%08x:1", crc32.ChecksumIEEE([]byte(file)))
-	s[addr] = file
-	return addr
+	if n.files == nil {
+		n.files = map[string]string{}
+	}
+	n.files[u.Host] = file
+}
+
+// resolve returns the arguments of [net.Dial] for a peer address.
+func (n *peerNetwork) resolve(addr string) (network, target string) {
+	switch file, known := n.files[addr]; {
+	case file != "":
+		return "unix", file
+	case !known && n.ownIsSocket:
+		return "unix", addr
+	}
+	return "tcp", addr
 }
 
 // Listen implements [muster.Network].
-func (s sockets) Listen(addr string) (net.Listener, error) {
-	return address.ListenUnix(cmp.Or(s[addr], addr))
+func (n *peerNetwork) Listen(addr string) (net.Listener, error) {
+	if network, file := n.resolve(addr); network == "unix" {
+		return address.ListenUnix(file)
+	}
+	return net.Listen("tcp", addr)
 }
 
 // Dial implements [muster.Network].
-func (s sockets) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	return new(net.Dialer).DialContext(ctx, "unix", cmp.Or(s[addr], addr))
+func (n *peerNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	network, target := n.resolve(addr)
+	return new(net.Dialer).DialContext(ctx, network, target)
 }

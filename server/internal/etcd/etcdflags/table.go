@@ -22,7 +22,7 @@ var sameFlags = strings.Fields(`
 // mappedFlags are the flags of etcd whose name or values differ in `muster serve`. The
 // notes appear in the help and the documentation.
 var mappedFlags = []struct{ etcd, muster, note string }{
-	{"name", "name", "default: `default`"},
+	{"name", "name", "default: `default`; may change"},
 	{"data-dir", "data-dir", "default: `NAME.etcd`; etcd's data is imported"},
 	{"listen-peer-urls", "peer-listen", ""},
 	{"listen-client-urls", "listen", ""},
@@ -58,18 +58,13 @@ var mappedFlags = []struct{ etcd, muster, note string }{
 	{"log-format", "log-format", "`console` means `text`, the default"},
 }
 
-// refused maps the unsupported flags of etcd to what the user should do instead.
-// Ignoring one of them could start a different cluster than the user expects.
-var refused = map[string]string{
-	"discovery": "etcd 3.7 has no v2 discovery either: use `--initial-cluster`, `--discovery-srv` or `--discovery-endpoints`",
-}
-
 // ownFlags describes the etcd flags that muster honors even though `muster serve` has no equivalent.
 var ownFlags = map[string]string{
 	"wal-dir":                            "is read when etcd's data is imported; muster keeps its own log in the data directory",
 	"initial-cluster-state":              "with `existing`, an empty node founds a cluster only with a majority of `new` nodes, and joins without --initial-cluster-token",
 	"force-new-cluster":                  "runs `muster recover force-new` before the start, once",
 	"peer-client-cert-auth":              "always on with `--peer-cert-file`; needs `--peer-trusted-ca-file`",
+	"discovery":                          "refused until the node is a member; etcd 3.7 has no v2 discovery either",
 	"discovery-srv":                      "takes `--initial-cluster` from the SRV records of a domain",
 	"discovery-srv-name":                 "suffix of the service in these records",
 	"discovery-endpoints":                "takes `--initial-cluster` from a discovery service: a cluster of etcd or muster",
@@ -114,11 +109,11 @@ var ignoredBools = strings.Fields(`
 // obsolete are flags of etcd 0.4, which etcd still accepts on the command line and ignores.
 var obsolete = strings.Fields(`
 	cluster-active-size cluster-remove-delay cluster-sync-interval config force max-result-buffer max-retry-attempts
-	peer-heartbeat-interval peer-election-timeout retry-interval snapshot v vv`)
+	peer-heartbeat-interval peer-election-timeout retry-interval snapshot v vv test.coverprofile test.outputdir`)
 
 // Names returns the names of all flags of etcd that are known, without dashes.
 func Names() []string {
-	names := slices.Concat(sameFlags, ignored, ignoredBools, alwaysOn, slices.Collect(maps.Keys(refused)), slices.Collect(maps.Keys(ownFlags)))
+	names := slices.Concat(sameFlags, ignored, ignoredBools, alwaysOn, slices.Collect(maps.Keys(ownFlags)))
 	for _, f := range mappedFlags {
 		names = append(names, f.etcd)
 	}
@@ -144,8 +139,6 @@ func equivalent(name string) (flag, note string) {
 func effect(name string) string {
 	flag, note := equivalent(name)
 	switch {
-	case refused[name] != "":
-		return "refused; " + refused[name]
 	case ownFlags[name] != "":
 		return ownFlags[name]
 	case slices.Contains(alwaysOn, name):

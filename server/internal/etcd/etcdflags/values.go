@@ -27,6 +27,12 @@ func (t *translator) copy(name string) {
 	case "stringSlice":
 		v = strings.Join(split(v), ",")
 	}
+	if n, err := strconv.ParseUint(v, 0, 64); name == "max-txn-ops" && err == nil && n == 0 {
+		v = "-1" // permits no operations, as 0 does in etcd
+	}
+	if name == "distributed-tracing-address" && !strings.Contains(v, ":") {
+		v += ":443" // gRPC's default
+	}
 	if used, why := t.replacement(name, v); why != "" {
 		t.note("--%s %s %s; %s is used instead", name, t.given[name], why, used)
 		v = used
@@ -75,8 +81,8 @@ func (t *translator) replacement(name, v string) (used, why string) {
 		return strconv.Itoa(MaxRequestBytes), "is above the limit of 32 MiB, and larger requests will be refused"
 	case name == "max-txn-ops" && isUint && n > math.MaxInt32:
 		return strconv.Itoa(math.MaxInt32), "is above the limit"
-	case (name == "max-request-bytes" || name == "max-txn-ops") && isUint && n == 0:
-		return t.serve.Lookup(name).DefValue, "would refuse every request"
+	case name == "max-request-bytes" && isUint && n == 0:
+		return t.serve.Lookup(name).DefValue, "would keep etcd from starting"
 	case name == "bcrypt-cost" && isUint && (n < uint64(bcrypt.MinCost) || n > uint64(bcrypt.MaxCost)):
 		return t.serve.Lookup(name).DefValue, "is out of range"
 	case name == "metrics" && v != "basic" && v != "extensive":

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/kv/migrationstate"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/internal/wording"
@@ -169,7 +170,7 @@ func (c clientsTLS) checkServer(port *tls.Config, addrs []string) error {
 	for _, addr := range addrs {
 		switch u, invalid := url.Parse(addr); {
 		case invalid != nil:
-		case u.Scheme == "unixs":
+		case u.Scheme == "unixs", u.Scheme == "https" && address.Unspecified(u.Hostname()): // the clients use another name
 			return nil
 		case u.Scheme == "https":
 			if err = chain[0].VerifyHostname(u.Hostname()); err == nil {
