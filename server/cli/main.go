@@ -33,7 +33,11 @@ func Main() {
 	}
 	p := &cmdline.Process{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Env: config.Environment(os.Environ()), Exit: os.Exit}
 	args, _ := servecmd.ContainerCommand(os.Args[0], os.Args[1:], p.Env)
-	wording.SetProgram(servecmd.Program(args, p.Env))
+	program := servecmd.Program(args, p.Env)
+	if program == wording.EtcdFlags {
+		servecmd.NameProcessEtcd(args)
+	}
+	wording.SetProgram(program)
 	os.Exit(int(runAs(p, os.Args[0], os.Args[1:])))
 }
 

@@ -31,10 +31,9 @@ func ContainerName(program string) string { return strings.TrimSuffix(filepath.B
 // ContainerCommand translates a container's command line into muster arguments. The image has several symlinks to muster, and
 // the program name selects the subcommand. If external is true, the result is another program's command line.
 func ContainerCommand(program string, args []string, env map[string]string) (_ []string, external bool) {
-	onlyFlags := len(args) == 0 || strings.HasPrefix(args[0], "-")
 	switch ContainerName(program) {
 	case "etcd", "run.sh":
-		if onlyFlags {
+		if onlyFlags(args) {
 			return slices.Concat([]string{"serve", "--etcd-flags"}, args), false
 		}
 	case "healthcheck.sh":
@@ -44,7 +43,7 @@ func ContainerCommand(program string, args []string, env map[string]string) (_ [
 		case len(args) == 1 && (args[0] == "--help" || args[0] == "-h"):
 		case len(args) == 0 && selectsCluster(env) && len(etcdVariables(env)) == 0:
 			return []string{"serve"}, false
-		case onlyFlags:
+		case onlyFlags(args):
 			return ContainerCommand("etcd", args, env)
 		case strings.Contains(args[0], "/") || slices.Contains([]string{"muster", "etcd", "etcdctl", "etcdutl", "sh", "bash"}, args[0]):
 			return args, true
@@ -52,6 +51,9 @@ func ContainerCommand(program string, args []string, env map[string]string) (_ [
 	}
 	return args, false
 }
+
+// onlyFlags reports whether args don't begin with a command.
+func onlyFlags(args []string) bool { return len(args) == 0 || strings.HasPrefix(args[0], "-") }
 
 // selectsCluster reports whether one of muster's environment variables specifies how to found or join a cluster.
 func selectsCluster(env map[string]string) bool {
@@ -101,10 +103,13 @@ type containerMember struct {
 // It needs the /proc of Linux.
 func findMembers() []containerMember {
 	var members []containerMember
+	name := readStrings("/proc/self/comm")[0]
 	processes, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
 	for _, proc := range processes {
 		// Compare program names, because during an upgrade the member runs a different binary of the same name.
-		sameName := readStrings(proc + "/comm")[0] == readStrings("/proc/self/comm")[0]
+		// Under etcd's flags, only the binary has that name.
+		binary, _ := os.Readlink(proc + "/exe") // after an error, the process has ended or is another user's
+		sameName := readStrings(proc + "/comm")[0] == name || strings.HasPrefix(filepath.Base(binary), strings.TrimSpace(name))
 		if !sameName && !fsys.SamePath(proc+"/exe", "/proc/self/exe") || !fsys.SamePath(proc+"/root", "/") {
 			continue
 		}
