@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
+	"github.com/musterhq/muster/internal/testkit/testproc"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
@@ -59,6 +61,7 @@ func (m *etcdMember) shell(line string) {
 func (m *etcdMember) refusal(cause string) string {
 	m.t.Helper()
 	code, message := m.running.wait(), m.running.stderr.String()
+	message = cmp.Or(testproc.LastError(message), message) // the log is JSON only under etcd's flags
 	if code != cmdline.ExitData || !strings.Contains(message, cause) {
 		m.t.Fatalf("exit %d, want a refusal with %q: %s", code, cause, message)
 	}

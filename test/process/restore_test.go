@@ -90,7 +90,7 @@ func refusesWrites(t *testing.T, m *member, code string) {
 // logsError waits until m has logged an error that contains the text.
 func logsError(t *testing.T, m *member, text string) {
 	t.Helper()
-	line := regexp.MustCompile(`ERROR.*` + regexp.QuoteMeta(text))
+	line := regexp.MustCompile(`(ERROR|"level":"error").*` + regexp.QuoteMeta(text))
 	eventually(t, m.Name+" logs the error "+text, func() bool { return line.MatchString(m.Output()) })
 }
 

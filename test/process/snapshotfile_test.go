@@ -27,13 +27,15 @@ func TestMemberStartsAfterARestoreWithoutAName(t *testing.T) {
 	if out, code := muster(t, "snapshot", "restore", savedSnapshot(t, "a.db.gz"), "--data-dir", m.Dir); code != 0 {
 		t.Fatalf("exit code %d: %s", code, out)
 	}
-	m.asEtcd("new", m)
-	ready(t, m)
-	m.term()
 	m.run("serve", "--data-dir", m.Dir, "--listen", m.Client, "--peer-listen", m.Peer)
 	ready(t, m)
 	m.term()
 	refused(t, m, exitData, `belongs to "default"`)
+	m.asEtcd("new", m)
+	ready(t, m)
+	m.term()
+	m.start() // it has taken the name
+	ready(t, m)
 }
 
 func TestInterruptedSnapshotCommandsLeaveNoFiles(t *testing.T) {

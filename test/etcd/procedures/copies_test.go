@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
 // TestColdCopies puts all members back from copies of their data directories.
@@ -126,7 +128,7 @@ func startRefused(c *cluster, trusted *member, refused ...*member) {
 	trusted.start()
 	for _, m := range refused {
 		m.start()
-		if code := m.awaitExit(); code != 5 || !strings.Contains(m.LastLines(3), "re-form the cluster as `muster help recover`") {
+		if code := m.awaitExit(); code != 5 || !strings.Contains(testproc.LastError(m.Output()), "re-form the cluster as `muster help recover`") {
 			c.Fatalf("%s ended with code %d", m.Name, code)
 		}
 	}

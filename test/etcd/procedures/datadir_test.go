@@ -111,8 +111,7 @@ func (c *cluster) shell(line string) {
 func (m *member) expectRefusal(cause string, flags ...string) map[string]string {
 	m.c.Helper()
 	m.start(flags...)
-	code, out := m.awaitExit(), m.Output()
-	message := out[max(0, strings.LastIndex(out, "muster: ")):]
+	code, message := m.awaitExit(), testproc.LastError(m.Output())
 	if code != 5 || !strings.Contains(message, cause) {
 		m.c.Fatalf("%s ended with %d, want 5 and %q:\n%s", m.Name, code, cause, message)
 	}

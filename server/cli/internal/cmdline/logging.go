@@ -3,6 +3,7 @@ package cmdline
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +12,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"gopkg.in/natefinch/lumberjack.v2"
 
 	"github.com/musterhq/muster/server/internal/config"
 )
@@ -94,10 +97,11 @@ func (h *textHandler) WithGroup(name string) slog.Handler {
 }
 
 // OpenLog returns a writer to all outputs: "stderr", "stdout", and files, to which it
-// appends. Call closeFiles at the end.
-func OpenLog(outputs []string, stdout, stderr io.Writer) (w io.Writer, closeFiles func(), err error) {
+// appends. Call closeFiles at the end. If rotation is not empty, it is etcd's --log-rotation-config-json, and the files
+// are rotated.
+func OpenLog(outputs []string, rotation string, stdout, stderr io.Writer) (w io.Writer, closeFiles func(), err error) {
 	var all writers
-	var files []*os.File
+	var files []io.Closer
 	closeFiles = func() {
 		for _, f := range files {
 			_ = f.Close() // its lines are written already
@@ -110,8 +114,7 @@ func OpenLog(outputs []string, stdout, stderr io.Writer) (w io.Writer, closeFile
 		case "stdout":
 			all = append(all, stdout)
 		default:
-			// Use O_APPEND, so that log rotation can safely truncate the file.
-			f, err := os.OpenFile(name, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o644) //nolint:gosec // umask limits who may read it
+			f, err := openLogFile(name, rotation)
 			if err != nil {
 				closeFiles()
 				return nil, nil, fmt.Errorf("--log-outputs: %w", err)
@@ -123,6 +126,21 @@ func OpenLog(outputs []string, stdout, stderr io.Writer) (w io.Writer, closeFile
 		return nil, nil, errors.New("--log-outputs is empty: want stderr, stdout or file names")
 	}
 	return all, closeFiles, nil
+}
+
+// openLogFile opens one file for [OpenLog].
+func openLogFile(name, rotation string) (io.WriteCloser, error) {
+	if rotation == "" {
+		// Use O_APPEND, so that logrotate can safely truncate the file.
+		return os.OpenFile(name, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o644) //nolint:gosec // umask limits who may read it
+	}
+	f := new(lumberjack.Logger)
+	if err := json.Unmarshal([]byte(rotation), f); err != nil {
+		return nil, fmt.Errorf("--log-rotation-config-json: %w", err)
+	}
+	f.Filename = name
+	_, err := f.Write(nil) // opens the file
+	return f, err
 }
 
 // writers is like io.MultiWriter, but continues with the remaining writers after an error.

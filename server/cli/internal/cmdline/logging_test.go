@@ -18,7 +18,7 @@ func TestOpen(t *testing.T) {
 		t.Fatal(err)
 	}
 	var stdout, stderr bytes.Buffer
-	w, closeAll, err := OpenLog([]string{"stderr", file, "stdout", file, "stderr"}, &stdout, &stderr)
+	w, closeAll, err := OpenLog([]string{"stderr", file, "stdout", file, "stderr"}, "", &stdout, &stderr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,10 +34,10 @@ func TestOpen(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !strings.HasPrefix(string(written), "before\n") || string(written) != "before\n"+stderr.String() || stdout.String() != stderr.String() || strings.Count(stderr.String(), "\n") != 2 {
-		t.Errorf("file %q, stdout %q, stderr %q", written, &stdout, &stderr)
+		t.Errorf("file %q, stdout %q, stderr %q", written, "", &stdout, &stderr)
 	}
 	for _, outputs := range [][]string{nil, {"stderr", filepath.Join(file, "below")}} {
-		if _, _, err := OpenLog(outputs, &stdout, &stderr); err == nil || !strings.Contains(err.Error(), "--log-outputs") {
+		if _, _, err := OpenLog(outputs, "", &stdout, &stderr); err == nil || !strings.Contains(err.Error(), "--log-outputs") {
 			t.Errorf("%q: %v", outputs, err)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -20,6 +21,7 @@ type Process struct {
 	In       io.Reader
 	Out, Err io.Writer
 	Env      map[string]string
+	Log      *slog.Logger // if not nil, gets the errors in place of Err
 	Exit     func(code int)
 	Signals  chan os.Signal // if not nil, replaces the signals of the operating system
 	Network  muster.Network // if not nil, replaces the network of the operating system
@@ -40,6 +42,14 @@ func (p *Process) PrintError(err error) {
 	}
 	if e, ok := errors.AsType[*ExitError](err); ok && e.Hint != "" {
 		hint = e.Hint
+	}
+	if p.Log != nil {
+		attrs := []any{"err", text}
+		if hint != "" {
+			attrs = append(attrs, "advice", hint)
+		}
+		p.Log.Log(context.Background(), levelFatal, "exiting", attrs...)
+		return
 	}
 	fmt.Fprintf(p.Err, "muster: %s\n", EscapeLines(config.HideTokens(strings.TrimSpace(text)), "        "))
 	if hint != "" {

@@ -1,6 +1,7 @@
 package servecmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -45,16 +46,20 @@ func Program(args []string, env map[string]string) wording.Program {
 }
 
 // parseServe parses the arguments of `muster serve` without cobra, and applies the environment and the configuration
-// file. If etcd is not nil, args are etcd's flags. The caller should log the result's notes as warnings.
+// file. If etcd is not nil, args are etcd's flags. The caller should log the result's notes as warnings. The flags are
+// returned even with an error, so that the caller can log it.
 func parseServe(args []string, env map[string]string, etcd *containerSettings) (*serveflags.Flags, *etcdflags.Result, error) {
 	set := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 	set.ParseErrorsAllowlist.UnknownFlags = true // serve has flags that don't configure the server
 	flags, result := serveflags.New(set), &etcdflags.Result{}
 	var err error
+	if etcd != nil {
+		flags.EtcdFlags, flags.LogFormat = true, "json"
+	}
 	if etcd == nil {
 		err = config.FlagError(set.Parse(args))
 	} else if result, err = etcd.Parse(args, set); err == nil {
-		flags.EtcdFlags = true
+		flags.LogRotation = result.LogRotation
 		flags.Server.Auth.RootPassword = etcd.RootPassword // --root-password-file overrides it
 		result.Configure(&flags.Server.Node)
 		// As in etcd, a node may join only after `etcdctl member add`. Bitnami's image runs that command automatically,
@@ -62,12 +67,12 @@ func parseServe(args []string, env map[string]string, etcd *containerSettings) (
 		flags.Server.Node.Policy.ListedOnly = !etcd.Bitnami
 		result.Notes = slices.Concat(etcd.Notes, result.Notes)
 	}
-	if err != nil {
-		return nil, nil, err
+	warnings, loadErr := config.Load(set, env) // with etcd's flags, for those that etcd doesn't have
+	if err = cmp.Or(err, loadErr); err != nil {
+		return flags, nil, err
 	}
-	warnings, err := config.Load(set, env) // with etcd's flags, for those that etcd doesn't have
 	result.Notes = slices.Concat(warnings, result.Notes)
-	return flags, result, err
+	return flags, result, nil
 }
 
 // isNewWithoutCluster reports whether the data directory doesn't exist, and no setting says how to find a cluster.
@@ -90,7 +95,8 @@ func ServeEtcd(p *cmdline.Process) *cobra.Command {
 			case errors.Is(err, etcdflags.ErrVersion):
 				fmt.Fprintf(p.Out, "etcd Version: %s\nmuster Version: %s\n", server.EtcdVersion, muster.Version)
 				return nil
-			case err != nil:
+			}
+			if err = cmp.Or(err, logLikeEtcd(p, start.flags)); err != nil {
 				return explainVolume(p, err)
 			}
 			flags, result := start.flags, start.Result

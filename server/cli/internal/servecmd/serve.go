@@ -83,14 +83,13 @@ A flag overrides a variable, and a variable overrides the file.`,
 
 // serve runs a server until it ends or receives a signal.
 func serve(ctx context.Context, p *cmdline.Process, flags *serveflags.Flags, warnings []string) (err error) {
-	out, closeLog, err := cmdline.OpenLog(flags.LogOutputs, cmdline.Unchecked(p.Out), p.Err)
-	if err != nil {
-		return cmdline.Usagef("%w", err)
-	}
-	defer closeLog()
-	log, err := cmdline.NewLogger(out, flags.LogLevel, flags.LogFormat)
-	if err != nil {
-		return cmdline.Usagef("%w", err)
+	log := p.Log
+	if log == nil {
+		var closeLog func()
+		if log, closeLog, err = openLog(p, flags); err != nil {
+			return err
+		}
+		defer closeLog()
 	}
 	log.Info("starting muster", "version", muster.Version,
 		"peer_listen", flags.Server.Node.PeerListen, "client_listen", flags.Server.Listen)

@@ -151,7 +151,7 @@ func TestEtcdsFlagsBecomeOurs(t *testing.T) {
 		cfg.Node.HeartbeatInterval != 50*time.Millisecond || cfg.Node.ElectionTimeout != 700*time.Millisecond ||
 		cfg.Listen != "https://10.0.0.1:2379,http://127.0.0.1:2379,http://127.0.0.1:2381" ||
 		cfg.Advertise != "https://a.example:2379,https://b.example:2379" ||
-		cfg.LogLevel != "error" || cfg.LogFormat != "json" {
+		cfg.LogLevel != "panic" || cfg.LogFormat != "json" {
 		t.Errorf("%+v", cfg)
 	}
 	if cfg.TLS.CertFile != "c" || cfg.TLS.KeyFile != "k" || cfg.TLS.ClientCertFile != "cc" || cfg.TLS.ClientKeyFile != "ck" ||

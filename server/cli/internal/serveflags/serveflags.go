@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"math"
 	"os"
@@ -36,6 +37,7 @@ type Flags struct {
 
 	LogLevel, LogFormat string
 	LogOutputs          []string
+	LogRotation         string // see [cmdline.OpenLog]; set only with EtcdFlags
 	EtcdFlags           bool
 	EtcdWALDir          string // where etcd has left its log; set only with EtcdFlags
 	EtcdForceNew        bool   // etcd's --force-new-cluster applies to this start
@@ -303,6 +305,14 @@ func (f *Flags) registerLog(set *pflag.FlagSet) {
 	set.BoolVar(&f.EtcdFlags, "etcd-flags", false,
 		"accept etcd's flags, ETCD_... environment variables and configuration file instead of muster's flags")
 	_ = set.SetAnnotation("etcd-flags", config.EtcdNames, slices.Concat(etcdflags.Names(), etcdflags.FileKeys(), []string{"config-file"}))
+}
+
+// NewLogger returns a logger that writes to w, with the level and the format of the flags.
+func (f *Flags) NewLogger(w io.Writer) (*slog.Logger, error) {
+	if f.EtcdFlags {
+		return cmdline.NewEtcdLogger(w, f.LogLevel, f.LogFormat)
+	}
+	return cmdline.NewLogger(w, f.LogLevel, f.LogFormat)
 }
 
 // ServerConfig returns the configuration that the flags describe.

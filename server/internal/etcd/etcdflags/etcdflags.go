@@ -40,6 +40,8 @@ type Result struct {
 	// NoCluster is non-nil if the flags don't specify a valid cluster to found or join. An existing member doesn't need
 	// those flags, so the caller should treat the error as fatal only if the node is not yet a member.
 	NoCluster error
+	// LogRotation is the value of --log-rotation-config-json, or "" without --enable-log-rotation.
+	LogRotation string
 	// ForceNew is the value of --force-new-cluster.
 	ForceNew bool
 	// Discover finds the initial members, and sets the flags for them. It is nil unless one of etcd's discovery flags
@@ -140,7 +142,8 @@ func (t *translator) isBool(name string) bool {
 		return t.serve.Lookup(flag).Value.Type() == "bool"
 	}
 	return slices.Contains(ignoredBools, name) || slices.Contains(alwaysOn, name) ||
-		name == "force-new-cluster" || name == "peer-client-cert-auth" || strings.HasPrefix(name, "discovery-insecure-")
+		slices.Contains([]string{"force-new-cluster", "peer-client-cert-auth", "enable-log-rotation"}, name) ||
+		strings.HasPrefix(name, "discovery-insecure-")
 }
 
 // environment reads the variables ETCD_... for flags that are not on the command line.

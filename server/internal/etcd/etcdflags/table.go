@@ -54,8 +54,8 @@ var mappedFlags = []struct{ etcd, muster, note string }{
 	{"listen-metrics-urls", "listen-metrics", ""},
 	{"distributed-tracing-service-name", "distributed-tracing-service-name", "default: `etcd`"},
 	{"log-outputs", "log-outputs", "`default` and `systemd/journal` mean `stderr`"},
-	{"log-level", "log-level", "`warning` means `warn`; `dpanic`, `panic` and `fatal` mean `error`"},
-	{"log-format", "log-format", "`console` means `text`, the default"},
+	{"log-level", "log-level", "has etcd's levels"},
+	{"log-format", "log-format", "`json`, the default, and `console` are etcd's formats; `text` is muster's"},
 }
 
 // ownFlags describes the etcd flags that muster honors even though `muster serve` has no equivalent.
@@ -64,6 +64,8 @@ var ownFlags = map[string]string{
 	"initial-cluster-state":              "with `existing`, an empty node founds a cluster only with a majority of `new` nodes, and joins without --initial-cluster-token",
 	"force-new-cluster":                  "runs `muster recover force-new` before the start, once",
 	"peer-client-cert-auth":              "always on with `--peer-cert-file`; needs `--peer-trusted-ca-file`",
+	"enable-log-rotation":                "rotates the files of `--log-outputs`",
+	"log-rotation-config-json":           "says when to rotate, as in etcd",
 	"discovery":                          "refused until the node is a member; etcd 3.7 has no v2 discovery either",
 	"discovery-srv":                      "takes `--initial-cluster` from the SRV records of a domain",
 	"discovery-srv-name":                 "suffix of the service in these records",
@@ -96,14 +98,14 @@ var ignored = strings.Fields(`
 	raft-read-timeout raft-write-timeout v2-deprecation enable-v2v3
 	discovery-dial-timeout discovery-request-timeout discovery-keepalive-time discovery-keepalive-timeout
 	discovery-fallback discovery-proxy
-	self-signed-cert-validity logger log-rotation-config-json log-package-levels
+	self-signed-cert-validity logger log-package-levels
 	compact-hash-check-time compaction-batch-limit compaction-sleep-interval warning-apply-duration
 	bootstrap-defrag-threshold-megabytes max-learners downgrade-check-time wait-cluster-ready-timeout
 	proxy proxy-failure-wait proxy-refresh-interval proxy-dial-timeout proxy-write-timeout proxy-read-timeout`)
 
 // ignoredBools are the boolean flags of etcd whose features muster lacks. Only the value true is reported as ignored.
 var ignoredBools = strings.Fields(`
-	initial-election-tick-advance memory-mlock socket-reuse-port enable-log-rotation unsafe-no-fsync enable-v2 debug
+	initial-election-tick-advance memory-mlock socket-reuse-port unsafe-no-fsync enable-v2 debug
 	stop-grpc-service-on-defrag txn-mode-write-with-shared-buffer set-member-localaddr`)
 
 // obsolete are flags of etcd 0.4, which etcd still accepts on the command line and ignores.

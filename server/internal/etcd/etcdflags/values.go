@@ -143,13 +143,9 @@ func (t *translator) featureGates() {
 }
 
 func (t *translator) logging() {
-	switch strings.ToLower(t.given["log-level"]) {
-	case "dpanic", "panic", "fatal":
-		t.set("log-level", "error")
-	case "warning":
-		t.set("log-level", "warn")
-	default:
-		t.copyGiven("log-level")
+	t.copyGiven("log-level", "log-format")
+	if t.isTrue("enable-log-rotation") {
+		t.LogRotation = t.valueOr("log-rotation-config-json", "{}")
 	}
 	outputs := split(t.given["log-outputs"])
 	for i, o := range outputs {
@@ -159,9 +155,6 @@ func (t *translator) logging() {
 	}
 	if len(outputs) > 0 {
 		t.set("log-outputs", strings.Join(outputs, ","))
-	}
-	if t.given["log-format"] != "console" {
-		t.copyGiven("log-format")
 	}
 }
 

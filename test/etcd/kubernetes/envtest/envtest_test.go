@@ -136,12 +136,12 @@ func TestEnvtest(t *testing.T) {
 // checkOutput checks that the log is muster's, has the given text, and shows no wait, no error and a clean stop.
 func checkOutput(t *testing.T, output, text string) {
 	t.Helper()
-	for _, want := range []string{"starting muster", text, "event=stopped"} {
+	for _, want := range []string{"starting muster", text, `"event":"stopped"`} {
 		if !strings.Contains(output, want) {
 			t.Errorf("the log lacks %q", want)
 		}
 	}
-	if strings.Contains(output, " ERROR ") || strings.Contains(output, "founds a cluster in a moment") {
+	if strings.Contains(output, `"level":"error"`) || strings.Contains(output, "founds a cluster in a moment") {
 		t.Error("the log has an error or a wait")
 	}
 	if t.Failed() || testing.Verbose() {
