@@ -155,7 +155,7 @@ func TestFirstLogLineNamesVersionAndAddresses(t *testing.T) {
 	const want = "starting muster version=" + muster.Version + " peer_listen=127.0.0.1:2380 client_listen="
 	for _, mode := range []string{
 		"--single", "--statefulset",
-		"--etcd-flags --listen-peer-urls http://127.0.0.1:2380 --listen-client-urls http://127.0.0.1:2379",
+		"--etcd-flags --log-format=text --listen-peer-urls http://127.0.0.1:2380 --listen-client-urls http://127.0.0.1:2379",
 	} {
 		env := []string{"MUSTER_ZOME=mistyped", "MUSTER_TOKEN=invalid"}
 		_, _, stderr := runMuster(env, strings.Fields("serve "+mode+" --data-dir "+t.TempDir())...)
