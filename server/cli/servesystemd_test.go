@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // managerSocket returns the messages that a service sends to systemd. Like systemd, it always reads them at once.
@@ -66,6 +68,23 @@ func TestServeReportsToSystemd(t *testing.T) {
 	first.signals <- os.Interrupt
 	heard(t, c, "STOPPING=1\nSTATUS=stopping")
 	first.wait()
+}
+
+// Otherwise a machine would not finish booting while its cluster has no quorum. Under etcd's flags, a member is ready
+// only with a quorum, as etcd is.
+func TestStartCompletesWithoutAQuorum(t *testing.T) {
+	depth.Slow(t)
+	c := managerSocket(t)
+	a, b, client := "http://"+nobody(t), "http://"+nobody(t), "http://"+nobody(t)
+	start(t, "serve", "--etcd-flags", "--name", "a", "--data-dir", t.TempDir(), "--initial-cluster", "a="+a+",b="+b,
+		"--listen-peer-urls", a, "--initial-advertise-peer-urls", a, "--listen-client-urls", client, "--advertise-client-urls", client)
+	heard(t, c, "STATUS=")
+	peer, absent := nobody(t), nobody(t)
+	startServe(t, nobody(t), "--data-dir", t.TempDir(), "--peer-listen", peer, "--seeds", peer+","+absent)
+	if got := heard(t, c, "READY=1"); !strings.Contains(got[len(got)-1], absent) {
+		t.Errorf("the status doesn't name the missing member %s: %q", absent, got[len(got)-1])
+	}
+	heard(t, c, "WATCHDOG=1")
 }
 
 func TestServeTellsSystemdWhereItServes(t *testing.T) {

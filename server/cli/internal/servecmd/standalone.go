@@ -71,7 +71,7 @@ func (m *standalone) supervise(ctx context.Context, srv *server.Server) (final b
 	m.running.Store(srv)
 	reporting, endReports := context.WithCancel(ctx)
 	defer endReports()
-	go report(reporting, srv, m.log)
+	go report(reporting, srv, m.log, m.flags.EtcdFlags)
 	select {
 	case <-srv.Done():
 		if err := srv.Err(); m.flags.EtcdFlags && (errors.Is(err, muster.ErrRemoved) || errors.Is(err, muster.ErrDisk)) {

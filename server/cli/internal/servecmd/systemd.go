@@ -18,6 +18,10 @@ import (
 // statusInterval is how often the status for systemd is updated.
 const statusInterval = time.Second
 
+// startTime is how long systemd waits for a running member to become ready. Units that are ordered after the member
+// usually find it serving, and a machine finishes booting even if the cluster has no quorum.
+const startTime = 10 * time.Second
+
 // notify sends systemd a state such as [daemon.SdNotifyReady], which may be empty, and the text that `systemctl status`
 // shows. It does nothing if systemd expects no messages.
 func notify(state, status string) error {
@@ -37,8 +41,11 @@ func notifyStopping(status string) {
 }
 
 // report logs when srv is ready for clients, and keeps systemd informed about what srv
-// waits for, until ctx ends.
-func report(ctx context.Context, srv *server.Server, log *slog.Logger) {
+// waits for, until ctx ends. The start is complete when srv is ready, or after [startTime].
+//
+// With asEtcd, it is complete only when srv is ready. etcd's units and their scripts rely on that, and have their own
+// timeout.
+func report(ctx context.Context, srv *server.Server, log *slog.Logger, asEtcd bool) {
 	ready := make(chan struct{})
 	go func() {
 		switch err := srv.Ready(ctx); {
@@ -57,6 +64,10 @@ func report(ctx context.Context, srv *server.Server, log *slog.Logger) {
 	}
 	ticker := time.NewTicker(statusInterval)
 	defer ticker.Stop()
+	var waited <-chan time.Time
+	if !asEtcd {
+		waited = time.After(startTime)
+	}
 	state, sent := "", ""
 	for {
 		if text := statusText(srv); text != sent && ctx.Err() == nil && notify(state, text) == nil {
@@ -67,6 +78,8 @@ func report(ctx context.Context, srv *server.Server, log *slog.Logger) {
 			return
 		case <-ready:
 			ready, state, sent = nil, daemon.SdNotifyReady, ""
+		case <-waited:
+			state, sent = daemon.SdNotifyReady, ""
 		case <-ticker.C:
 		}
 	}
