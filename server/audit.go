@@ -27,14 +27,20 @@ type Audit struct {
 	NoReads bool
 }
 
-// check returns an error if the audit log's file can't be opened.
-func (a Audit) check(disk fsys.FS, dataDir string) error {
+// check returns an error if the audit log's file can't be opened. A dry run doesn't create the file.
+func (a Audit) check(disk fsys.FS, dataDir string, dryRun bool) error {
 	dir, _ := filepath.Abs(filepath.Dir(a.File))
 	dataDir, _ = filepath.Abs(dataDir)
 	if _, err := disk.Stat(a.File); dir == dataDir && errors.Is(err, fs.ErrNotExist) {
 		return nil // the node creates this directory, and checks that it can write there
 	}
-	if err := audit.Check(disk, a.File); err != nil {
+	var err error
+	if !dryRun {
+		err = audit.Check(disk, a.File)
+	} else if a.File != "" && a.File != audit.Stdout {
+		err = fsys.CheckWrite(a.File)
+	}
+	if err != nil {
 		return invalid("{--audit-log}: %w", err)
 	}
 	return nil

@@ -137,6 +137,9 @@ func listeners(endpoints []*endpoint) (out []net.Listener) {
 
 // open starts to listen.
 func (e *endpoint) open(network muster.Network) (net.Listener, error) {
+	if _, dryRun := network.(*dryRunNetwork); dryRun && e.unix {
+		return checkUnixSocket(e.addr)
+	}
 	if network != nil {
 		return network.Listen(e.addr)
 	}

@@ -106,6 +106,11 @@ type Server struct {
 // Start returns [muster.ErrData] for the directory of a program that embeds only the library.
 func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cfg = cfg.withDefaults()
+	dryRun := private.Options(&cfg.Node).DryRun
+	if dryRun {
+		network := new(dryRunNetwork)
+		cfg.Node.Network, private.Options(&cfg.Node).ClientNetwork = network, network
+	}
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
@@ -123,15 +128,17 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := cfg.Audit.check(cfg.fs(), cfg.Node.DataDir); err != nil {
+	if err := cfg.Audit.check(cfg.fs(), cfg.Node.DataDir, dryRun); err != nil {
 		return nil, err
 	}
 	clients, monitoring, err := cfg.endpoints()
 	if err != nil {
 		return nil, err
 	}
-	if err := founding.Finish(cfg.fs(), cfg.Node.DataDir); err != nil {
-		return nil, err
+	if !dryRun {
+		if err := founding.Finish(cfg.fs(), cfg.Node.DataDir); err != nil {
+			return nil, err
+		}
 	}
 	if err := snapshot.CheckServer(fsys.NewContext(ctx, cfg.fs()), cfg.Node.DataDir); err != nil {
 		return nil, err
@@ -180,7 +187,9 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 		options.Timeline = new(timeline.Timeline)
 	}
 	node, err := muster.Start(ctx, nc, cfg.machine(store))
-	cfg.recordClientAuth()
+	if !dryRun {
+		cfg.recordClientAuth()
+	}
 	if err != nil {
 		return nil, errors.Join(err, closePorts())
 	}

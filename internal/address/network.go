@@ -37,6 +37,9 @@ func Dial(ctx context.Context, h Host, network, addr string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, network, addr)
 }
 
+// ErrNoSocket is returned by [ListenUnix] if another kind of file is in the way.
+var ErrNoSocket = errors.New("there is a file of that name, which is not a socket")
+
 // ListenUnix listens on a Unix socket. It replaces the socket's file if nobody listens on
 // it: a process that was killed leaves the file behind.
 func ListenUnix(file string) (net.Listener, error) {
@@ -48,7 +51,7 @@ func ListenUnix(file string) (net.Listener, error) {
 		return nil, errors.Join(errors.New("another process listens there"), c.Close())
 	}
 	if fi, err := os.Lstat(file); err != nil || fi.Mode()&os.ModeSocket == 0 {
-		return nil, errors.New("there is a file of that name, which is not a socket")
+		return nil, ErrNoSocket
 	}
 	if err := os.Remove(file); err != nil {
 		return nil, err

@@ -7,6 +7,16 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
+// StoredName returns the name of the node in dir, or "" if it is unknown. It changes nothing, and works while the node
+// runs.
+func StoredName(dir string) string {
+	d, err := datadir.Open(dir, datadir.Options{DryRun: true})
+	if err != nil {
+		return ""
+	}
+	return d.Identity().Name
+}
+
 // LastStart returns the time at which the node in dir was last started, or was restored if it has not run yet. It
 // returns the zero time if dir has no node or can't be read. Unlike [Inspect], it opens no file, so it also works if
 // the node runs or is damaged.

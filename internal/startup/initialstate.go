@@ -90,7 +90,7 @@ func (s *starting) useStored(nc *node.Config) {
 		nc.ConfiguredCluster = nc.Cluster
 		nc.Cluster = new(setting.Overrides).Resolve(s.Node.Logger, "cluster", nc.Cluster, stored)
 	}
-	if s.Readvertise == nil || s.state.Restored != nil {
+	if s.Readvertise == nil || s.state.Restored != nil || s.DryRun {
 		return
 	}
 	all := member.LastMembership(&s.state, s.disk.Disk)
@@ -120,6 +120,9 @@ func (s *starting) rename(self wire.Identity) error {
 		return fmt.Errorf("%s is the %w: it belongs to %q, but the peer address %s is that of member %s; "+
 			"start each member with its own data directory, or a new member with an empty one",
 			s.DataDir, datadir.ErrOtherNode, old, self.PeerAddr, other)
+	}
+	if s.DryRun {
+		return nil
 	}
 	if other, taken := all.ByName(self.Name); taken && other.ID != self.NodeID {
 		s.Node.Logger.Warn("another member has this member's new name, so the member list keeps the previous one",

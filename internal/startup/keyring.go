@@ -39,7 +39,7 @@ func (s *starting) openKeyring() (*trust.Keyring, error) {
 	keyring.Clock = s.Clock
 	var stored trust.Stored
 	found, err := s.disk.Dir.LoadKeyring(&stored)
-	if s.state.Stage == wire.Removed && stored.Key != nil {
+	if s.state.Stage == wire.Removed && stored.Key != nil && !s.DryRun {
 		// Clear the keyring of a removed member that crashed before doing so. Start returns ErrRemoved even if this
 		// fails.
 		_ = s.disk.Dir.ClearKeyring()
@@ -98,7 +98,7 @@ func (s *starting) restoreAuthority(keyring *trust.Keyring, exports []string) er
 // may be an accident, such as an environment variable meant for the command-line client. It can't be undone once all
 // members have the token.
 func (s *starting) warnOfMoveToToken() {
-	if s.Token == "" || s.state.TokenOnly() {
+	if s.Token == "" || s.state.TokenOnly() || s.DryRun {
 		return
 	}
 	source := cmp.Or(s.TokenSource, "its configuration")

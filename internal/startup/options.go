@@ -66,6 +66,13 @@ type Options struct {
 	Timeline *timeline.Timeline // records when log entries were written and applied, for traces
 	Hold     *member.Hold       // keeps the node from founding an empty cluster while it has backups
 
+	// DryRun makes a start of the node or the server check all that it can without changing a file or listening, so it
+	// works beside the running node. The start then returns [ErrDryRun], or the error of a real start. The log and the
+	// state machine are not opened, so Confidential can't see what they hold.
+	DryRun bool
+	// NewData tells a dry run that a real start would have replaced the node's files first, as by an import.
+	NewData bool
+
 	// Tests set these fields to replace the operating system, for both the node and the server.
 	FS          fsys.FS
 	Clock       clock.Clock

@@ -58,6 +58,9 @@ type ListenAddr struct {
 	HTTP bool   // the address was written with http://, which permits unauthenticated peers
 }
 
+// ErrDryRun is the result of a start with Options.DryRun that has found no fault.
+var ErrDryRun = errors.New("the dry run has ended")
+
 // slowStart is the duration after which a start that has not finished is logged.
 const slowStart = 10 * time.Second
 
@@ -117,6 +120,11 @@ func (s *starting) undo() {
 }
 
 func (s *starting) start() (_ *Node, err error) {
+	if s.NewData {
+		_, err := s.listen()
+		return nil, cmp.Or(err, ErrDryRun)
+	}
+
 	// 1. Open the data directory and the state machine.
 	if err := s.openDisk(); err != nil {
 		return nil, err
@@ -154,6 +162,9 @@ func (s *starting) start() (_ *Node, err error) {
 	if err := s.rename(nc.Self); err != nil {
 		return nil, err
 	}
+	if s.DryRun {
+		return nil, cmp.Or(member.Check(nc.Config), ErrDryRun)
+	}
 
 	// 5. Start the runtime. A member with a damaged disk may have lost its vote, entries or state, so it must be
 	// repaired before it takes part in Raft.
@@ -177,8 +188,7 @@ func (s *starting) openDisk() (err error) {
 		limit, s.Machine = min(limit, logBytesWithoutData), member.WitnessMachine{}
 	}
 	s.Node.SnapshotLogBytes, s.Node.Room = min(s.Node.SnapshotLogBytes, limit), fsys.NewRoom()
-	ballast.MakeRoomToStart(s.FS, s.DataDir)
-	s.disk, err = repair.Open(s.DataDir, repair.Options{
+	opt := repair.Options{
 		Dir: datadir.Options{FS: s.FS, Name: s.Node.Self.Name, AnyName: s.Rename, Room: s.Node.Room},
 		Log: raftlog.Options{
 			SegmentBytes:      min(limit, maxSegmentBytes),
@@ -191,8 +201,15 @@ func (s *starting) openDisk() (err error) {
 		Server:  s.Server,
 		Accept:  s.accept,
 		NoScrub: s.Node.ScrubInterval < 0,
-	})
-	if err != nil {
+	}
+	if s.DryRun {
+		if s.disk, err = repair.Check(s.DataDir, opt); err == nil && s.PinFile != "" {
+			s.disk.Pin, err = datadir.CheckPin(s.PinFile)
+		}
+		return err
+	}
+	ballast.MakeRoomToStart(s.FS, s.DataDir)
+	if s.disk, err = repair.Open(s.DataDir, opt); err != nil {
 		return err
 	}
 	s.closers = append(s.closers, s.disk)

@@ -16,7 +16,7 @@ func (m *Member) driveFormation() {
 	}
 	eff := m.formation.Effects()
 	if eff.Refused {
-		m.fail(m.openPortError("the cluster is not founded", m.approvals.openPorts()))
+		m.fail(m.foundingError())
 		return
 	}
 	if eff.Save != nil {

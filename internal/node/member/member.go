@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -136,10 +137,7 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 	if err := m.load(); err != nil {
 		return nil, err
 	}
-	// Refuse to start a node that has stopped permanently, for example after its removal. Several such nodes could
-	// otherwise form a quorum of their own. The exception is a member that may continue in a cluster that was recovered
-	// from a lost quorum; followSuccessor checks that case.
-	if err := m.state.ended(m.cfg.Self.Name); err != nil && (!m.state.Stays || m.state.Stage != wire.InCluster) {
+	if err := m.checkEnded(); err != nil {
 		return nil, err
 	}
 	if err := m.loadBackup(); err != nil {
@@ -174,6 +172,37 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 	}
 	m.publish()
 	return m, nil
+}
+
+// Check returns the error with which [New] or the founding would refuse cfg. It changes nothing, and reads only
+// cfg.Disk.State and cfg.Disk.Pin. A node that may found a cluster is checked as if it found none to join.
+func Check(cfg Config) error {
+	m := assemble(cfg, cfg.Disk, nil)
+	if _, err := m.disk.State.LoadState(&m.state); err != nil {
+		return err
+	}
+	switch err := cmp.Or(m.pin.read(), m.checkEnded()); {
+	case err != nil:
+		return err
+	case m.state.isMember():
+		return m.checkClosedPorts()
+	case m.state.Restored != nil:
+		return m.checkRestoredPorts()
+	case cfg.Mode != formation.JoinOnly && !cfg.Existing && m.pin.saved == Pin{} && m.state.Stage != wire.Accepted &&
+		len(m.approvals.openPorts()) > 0:
+		return m.foundingError()
+	}
+	return nil
+}
+
+// checkEnded refuses to start a node that has stopped permanently, for example after its removal. Several such nodes
+// could otherwise form a quorum of their own. The exception is a member that may continue in a cluster that was
+// recovered from a lost quorum; followSuccessor checks that case.
+func (m *Member) checkEnded() error {
+	if m.state.Stays && m.state.Stage == wire.InCluster {
+		return nil
+	}
+	return m.state.ended(m.cfg.Self.Name)
 }
 
 // Close releases the snapshots in use. It writes nothing.

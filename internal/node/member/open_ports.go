@@ -50,6 +50,16 @@ func (m *Member) updateClosedPorts() error {
 	if !m.state.isMember() || m.state.Closed == m.cfg.Open.Closed {
 		return nil
 	}
+	if err := m.checkClosedPorts(); err != nil {
+		return err
+	}
+	next := m.state
+	next.Closed = m.cfg.Open.Closed
+	return m.store(next)
+}
+
+// checkClosedPorts returns [ErrConfig] if this start would open a port that was closed at the member's last start.
+func (m *Member) checkClosedPorts() error {
 	var opened OpenPorts
 	if m.state.Closed.Peer && !m.cfg.Features.Has(wire.FeatureToken) { // a move to the token closes the port again
 		opened.Peer = m.cfg.Open.Peer
@@ -60,9 +70,20 @@ func (m *Member) updateClosedPorts() error {
 	if ports := m.approvals.describePorts(opened); len(ports) > 0 {
 		return m.openPortError("this member does not start with these new settings", ports)
 	}
-	next := m.state
-	next.Closed = m.cfg.Open.Closed
-	return m.store(next)
+	return nil
+}
+
+// checkRestoredPorts returns [ErrConfig] if a restored node would serve data at an open port that a token has protected.
+func (m *Member) checkRestoredPorts() error {
+	if ports := m.approvals.openPorts(); len(ports) > 0 && m.state.Restored.Keyring && !m.cfg.Features.Has(wire.FeatureToken) {
+		return m.openPortError("the restored data had a cluster token, and is not served without one", ports)
+	}
+	return nil
+}
+
+// foundingError returns the [ErrConfig] of a node that founds no cluster because it has open ports.
+func (m *Member) foundingError() error {
+	return m.openPortError("the cluster is not founded", m.approvals.openPorts())
 }
 
 // openPortError returns an [ErrConfig] that says how to close the given ports.

@@ -36,6 +36,14 @@ func (p *pinFile) path() string {
 // load reads the pin file, which names the node's cluster. If the node is a member
 // and the file is missing, load creates the file.
 func (p *pinFile) load() error {
+	if err := p.read(); err != nil || p.state.Stage != wire.InCluster {
+		return err
+	}
+	return p.write(p.state.ClusterID)
+}
+
+// read reads the pin file, and returns an error if it contradicts the data directory or the configuration.
+func (p *pinFile) read() error {
 	if p.disk.Pin == nil {
 		return nil
 	}
@@ -53,8 +61,6 @@ func (p *pinFile) load() error {
 		return fmt.Errorf("%w: %s says that this node is in cluster %s, but its data directory says %s; "+
 			"one of the two belongs to another node. Give each node its own, or delete the pin if the data directory is right",
 			ErrPin, path, p.saved.ClusterID, p.state.ClusterID)
-	case !found && inCluster:
-		return p.write(p.state.ClusterID)
 	}
 	return nil
 }

@@ -100,10 +100,7 @@ func (m *Member) loadBackup() error {
 		return err
 	}
 	// Check the ports only now, because the restored data may require a login.
-	if ports := m.approvals.openPorts(); len(ports) > 0 && m.state.Restored.Keyring && !m.cfg.Features.Has(wire.FeatureToken) {
-		return m.openPortError("the restored data had a cluster token, and is not served without one", ports)
-	}
-	return nil
+	return m.checkRestoredPorts()
 }
 
 // DropsBackup reports whether this node is discarding its restored data because it has joined a running cluster. Until

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/replicated"
+	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
 // This file serves a node that can't run as a member until its disk is repaired.
@@ -83,7 +84,10 @@ func KnownPeers(id cluster.NodeID, name string, state *State, disk Disk) (addrs 
 
 // LastMembership returns the newest membership that can be read from a disk, which may be damaged.
 func LastMembership(state *State, disk Disk) replicated.Membership {
-	snap := disk.Snapshots.Newest()
+	var snap *snapshot.Snapshot
+	if disk.Snapshots != nil { // a dry run doesn't open them
+		snap = disk.Snapshots.Newest()
+	}
 	if snap != nil && disk.Log != nil && len(snap.Membership.Members) > 0 {
 		if r, err := replica.Replay(snap.Membership.Members[0], disk.Log, raftSnapshot(snap)); err == nil {
 			return r.Membership

@@ -94,6 +94,21 @@ func Open(path string, opt Options) (*Disk, error) {
 	return d, nil
 }
 
+// Check is like [Open] for a dry run, and changes nothing. It reads only the identity and the member's state, so the
+// result has no log, snapshots or state machine. It returns an error for any damage in those two files.
+func Check(path string, opt Options) (*Disk, error) {
+	opt.Dir.DryRun = true
+	dir, err := datadir.Open(path, opt.Dir)
+	if err != nil {
+		return nil, withAdvice(path, err)
+	}
+	d := &Disk{Disk: member.Disk{State: dir}, Dir: dir, Identity: dir.Identity(), opt: opt}
+	if _, err := dir.LoadState(&d.state); err != nil {
+		return nil, err
+	}
+	return d, opt.Accept(&d.state)
+}
+
 // freeFullDisk deletes snapshots that a start doesn't need, if the disk has no room to start. A state machine that ran
 // out of space in Restore leaves such a disk, and can't remove its incomplete copy until it is opened. Errors are left to
 // the start, which meets them again.

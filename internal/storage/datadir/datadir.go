@@ -33,6 +33,10 @@ type Options struct {
 	// Offline opens the directory of a stopped node to inspect or change it. The directory
 	// must exist, and Identity.Epoch, which counts the node's starts, is not incremented.
 	Offline bool
+
+	// DryRun makes Open check the directory without creating, locking or changing it, so another process may have it
+	// open. Only the Load methods of the result may be called. FS must be fsys.OS.
+	DryRun bool
 }
 
 // Dir is an open data directory. Its methods may be called concurrently, except that only
@@ -44,6 +48,7 @@ type Dir struct {
 	room *fsys.Room
 
 	created time.Time // of the identity
+	dryRun  bool
 
 	mu   sync.Mutex // never held during I/O
 	lock io.Closer  // nil after Close
@@ -63,6 +68,12 @@ func Open(path string, opt Options) (*Dir, error) {
 	opt.Rand = cmp.Or(opt.Rand, rand.Reader)
 	opt.FS = cmp.Or(opt.FS, fsys.OS)
 	fs := opt.FS
+	if _, err := fs.Stat(path); err != nil && opt.DryRun {
+		if err := cmp.Or(fsys.CheckAccess(fs, path), createError(path, fsys.CheckMkdirAll(path))); err != nil {
+			return nil, err
+		}
+		return &Dir{fs: fs, path: path, lock: io.NopCloser(nil), dryRun: true}, nil
+	}
 	if !opt.Offline {
 		// Check the access first, or a file that this user can't read would be taken for a damaged one.
 		if err := cmp.Or(fsys.CheckAccess(fs, path, neededFiles...), makeDir(fs, path)); err != nil {
@@ -74,12 +85,19 @@ func Open(path string, opt Options) (*Dir, error) {
 		return nil, err
 	}
 	// Validate the directory before creating a lock file in it. d.load checks again once the lock is held.
+	var stored identityRecord
 	if ours, err := hasIdentity(fs, path); err != nil {
 		return nil, err
 	} else if ours {
-		if _, err := load(fs, path, opt); err != nil {
+		if stored, err = load(fs, path, opt); err != nil {
 			return nil, err
 		}
+	}
+	if opt.DryRun {
+		if err := fsys.CheckWrite(filepath.Join(path, lockFile)); err != nil {
+			return nil, fmt.Errorf("lock data directory: %w", err)
+		}
+		return &Dir{fs: fs, path: path, id: stored.Identity, lock: io.NopCloser(nil), dryRun: true}, nil
 	}
 	lock, err := acquireLock(fs, path)
 	if err != nil {
@@ -312,7 +330,7 @@ func (d *Dir) Close() error {
 	lock := d.lock
 	d.lock = nil
 	d.mu.Unlock()
-	if lock == nil {
+	if lock == nil || d.dryRun {
 		return nil
 	}
 	d.removeLateFiles()

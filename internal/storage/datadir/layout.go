@@ -105,7 +105,11 @@ func makeDir(fs fsys.FS, path string) error {
 	if info, err := fs.Stat(path); err == nil && info.IsDir() {
 		return nil
 	}
-	err := fs.MkdirAll(path, 0o700)
+	return createError(path, fs.MkdirAll(path, 0o700))
+}
+
+// createError explains err, the result of creating the data directory at path. It returns nil if err is nil.
+func createError(path string, err error) error {
 	if errors.Is(err, syscall.ENOTDIR) {
 		return fmt.Errorf("create data directory %s: a part of the path is a file; choose another directory: %w", path, err)
 	}

@@ -26,6 +26,18 @@ type PinFile struct {
 // mounted. A nil fs means fsys.OS.
 func OpenPin(fs fsys.FS, path string) (*PinFile, error) {
 	fs = cmp.Or(fs, fsys.OS)
+	return openPin(fs, path, func(probe string) error {
+		if err := write(fs, nil, probe, nil); err != nil {
+			return err
+		}
+		return fs.Remove(probe)
+	})
+}
+
+// CheckPin is like [OpenPin] on the operating system's file system, but writes nothing.
+func CheckPin(path string) (*PinFile, error) { return openPin(fsys.OS, path, fsys.CheckWrite) }
+
+func openPin(fs fsys.FS, path string, tryWrite func(probe string) error) (*PinFile, error) {
 	dir := filepath.Dir(path)
 	info, err := fs.Stat(dir)
 	switch {
@@ -37,12 +49,8 @@ func OpenPin(fs fsys.FS, path string) (*PinFile, error) {
 	if info, err := fs.Stat(path); err == nil && info.IsDir() {
 		return nil, fmt.Errorf("%w at %s: it is a directory; name a file in it", ErrPinPlace, path)
 	}
-	probe := path + tmpSuffix
-	if err := write(fs, nil, probe, nil); err != nil {
+	if err := tryWrite(path + tmpSuffix); err != nil {
 		return nil, fmt.Errorf("%w at %s: %w; let this user write in %s, or choose another path", ErrPinPlace, path, err, dir)
-	}
-	if err := fs.Remove(probe); err != nil {
-		return nil, fmt.Errorf("%w at %s: %w", ErrPinPlace, path, err)
 	}
 	return &PinFile{fs: fs, path: path}, nil
 }

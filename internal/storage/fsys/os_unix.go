@@ -79,3 +79,15 @@ func mayUse(path string, write, search bool) bool {
 	}
 	return !errors.Is(unix.Faccessat(unix.AT_FDCWD, path, mode, unix.AT_EACCESS), unix.EACCES)
 }
+
+// mayWrite returns the error number with which a write to the file or directory would be refused, or nil.
+func mayWrite(path string) error {
+	return unix.Faccessat(unix.AT_FDCWD, path, unix.W_OK, unix.AT_EACCESS)
+}
+
+func setUser(uid, gid int, groups []int) error {
+	if err := errors.Join(syscall.Setgroups(groups), syscall.Setgid(gid)); err != nil {
+		return err
+	}
+	return syscall.Setuid(uid)
+}

@@ -87,3 +87,10 @@ func inodeOf(info os.FileInfo) (i inode) {
 }
 
 func mayUse(string, bool, bool) bool { return true }
+
+func mayWrite(path string) error {
+	_, err := os.Stat(path)
+	return errors.Unwrap(err)
+}
+
+func setUser(int, int, []int) error { return errors.ErrUnsupported }

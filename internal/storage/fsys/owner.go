@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"github.com/musterhq/muster/internal/wording"
 )
@@ -130,6 +131,52 @@ func (o Owner) Keep(dir string, names ...string) (giveBack func()) {
 			})
 		}
 	}
+}
+
+// Become makes this process run as the user o, with that user's groups, if it runs as root. It returns the name of the
+// user, or "" if nothing has changed.
+func (o Owner) Become() (name string, err error) {
+	if o.uid == 0 || os.Geteuid() != 0 {
+		return "", nil
+	}
+	groups := []int{o.gid}
+	if u, err := user.LookupId(strconv.Itoa(o.uid)); err == nil {
+		o.gid, _ = strconv.Atoi(u.Gid)
+		groups = []int{o.gid}
+		ids, _ := u.GroupIds()
+		for _, id := range ids {
+			if gid, err := strconv.Atoi(id); err == nil {
+				groups = append(groups, gid)
+			}
+		}
+	}
+	return o.user(), setUser(o.uid, o.gid, groups)
+}
+
+// CheckWrite returns the error with which the operating system would refuse to open a file for writing, or to create
+// it. It changes nothing.
+func CheckWrite(path string) error {
+	err := mayWrite(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = mayWrite(filepath.Dir(path))
+	} else if info, statErr := os.Stat(path); statErr == nil && info.IsDir() {
+		err = syscall.EISDIR
+	}
+	if err != nil {
+		return &fs.PathError{Op: "open", Path: path, Err: err}
+	}
+	return nil
+}
+
+// CheckMkdirAll returns the error with which [os.MkdirAll] would fail for a missing directory. It changes nothing.
+func CheckMkdirAll(path string) error {
+	for filepath.Dir(path) != path && errors.Is(mayWrite(filepath.Dir(path)), fs.ErrNotExist) {
+		path = filepath.Dir(path)
+	}
+	if err := mayWrite(filepath.Dir(path)); err != nil {
+		return &fs.PathError{Op: "mkdir", Path: path, Err: err}
+	}
+	return nil
 }
 
 // CheckAccess returns [ErrNoAccess] if another user's files keep this process from running a member in the data

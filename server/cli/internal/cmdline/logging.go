@@ -2,6 +2,7 @@ package cmdline
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,12 +10,14 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
 
 	"gopkg.in/natefinch/lumberjack.v2"
 
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/config"
 )
 
@@ -123,7 +126,7 @@ func OpenLog(outputs []string, rotation string, stdout, stderr io.Writer) (w io.
 		}
 	}
 	if len(all) == 0 {
-		return nil, nil, errors.New("--log-outputs is empty: want stderr, stdout or file names")
+		return nil, nil, errNoLog
 	}
 	return all, closeFiles, nil
 }
@@ -134,13 +137,47 @@ func openLogFile(name, rotation string) (io.WriteCloser, error) {
 		// Use O_APPEND, so that logrotate can safely truncate the file.
 		return os.OpenFile(name, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o644) //nolint:gosec // umask limits who may read it
 	}
+	f, err := rotatingFile(name, rotation)
+	if err == nil {
+		_, err = f.Write(nil) // opens the file
+	}
+	return f, err
+}
+
+// rotatingFile returns a log file that is rotated, without opening it.
+func rotatingFile(name, rotation string) (*lumberjack.Logger, error) {
 	f := new(lumberjack.Logger)
 	if err := json.Unmarshal([]byte(rotation), f); err != nil {
 		return nil, fmt.Errorf("--log-rotation-config-json: %w", err)
 	}
 	f.Filename = name
-	_, err := f.Write(nil) // opens the file
-	return f, err
+	return f, nil
+}
+
+var errNoLog = errors.New("--log-outputs is empty: want stderr, stdout or file names")
+
+// CheckLog returns the error that [OpenLog] would return, but creates no file.
+func CheckLog(outputs []string, rotation string) error {
+	if len(outputs) == 0 {
+		return errNoLog
+	}
+	for _, name := range outputs {
+		if name == "stderr" || name == "stdout" {
+			continue
+		}
+		err := fsys.CheckWrite(name)
+		if rotation != "" {
+			if errors.Is(err, os.ErrNotExist) { // the directory of such a file is created
+				err = fsys.CheckMkdirAll(filepath.Dir(name))
+			}
+			_, invalid := rotatingFile(name, rotation)
+			err = cmp.Or(invalid, err)
+		}
+		if err != nil {
+			return fmt.Errorf("--log-outputs: %w", err)
+		}
+	}
+	return nil
 }
 
 // writers is like io.MultiWriter, but continues with the remaining writers after an error.

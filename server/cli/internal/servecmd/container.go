@@ -115,7 +115,9 @@ func findMembers() []containerMember {
 		}
 		line, env := readStrings(proc+"/cmdline"), config.Environment(readStrings(proc+"/environ"))
 		if args, _ := ContainerCommand(line[0], line[1:], env); len(args) > 0 && args[0] == "serve" {
-			members = append(members, containerMember{Args: args[1:], Env: env, Dir: proc + "/cwd"})
+			if _, onlyChecks := cutCheck(args); !onlyChecks {
+				members = append(members, containerMember{Args: args[1:], Env: env, Dir: proc + "/cwd"})
+			}
 		}
 	}
 	return members

@@ -2,6 +2,7 @@ package servecmd
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -87,7 +88,16 @@ func ServeEtcd(p *cmdline.Process) *cobra.Command {
 	return &cobra.Command{
 		Use: etcdCommand, Hidden: true, DisableFlagParsing: true,
 		Short: "serve --etcd-flags",
-		RunE: func(cmd *cobra.Command, args []string) error {
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			run, discovery := serve, cmd.Context()
+			args, onlyCheck := cutCheck(args)
+			if onlyCheck {
+				defer func() { err = checkError(err) }()
+				// Discovery would register this node. A member that has started before doesn't need it.
+				ended, end := context.WithCancel(discovery)
+				end()
+				run, discovery = check, ended
+			}
 			start, err := parseEtcd(workDirs(p.Env, isMounted), args, p.Env, isMounted)
 			switch {
 			case errors.Is(err, etcdflags.ErrHelp):
@@ -96,13 +106,18 @@ func ServeEtcd(p *cmdline.Process) *cobra.Command {
 				fmt.Fprintf(p.Out, "etcd Version: %s\nmuster Version: %s\n", server.EtcdVersion, muster.Version)
 				return nil
 			}
-			if err = cmp.Or(err, logLikeEtcd(p, start.flags)); err != nil {
+			if !onlyCheck {
+				err = cmp.Or(err, logLikeEtcd(p, start.flags))
+			}
+			if err != nil {
 				return explainVolume(p, err)
 			}
 			flags, result := start.flags, start.Result
 			flags.EtcdWALDir = result.WALDir
 			if result.Discover != nil {
-				if err := result.Discover(cmd.Context(), func(text string) { fmt.Fprintln(p.Err, text) }); err != nil {
+				if err := result.Discover(discovery, func(text string) { fmt.Fprintln(p.Err, text) }); err != nil && onlyCheck {
+					return errors.New("--check can't be used before the first start of a member that uses discovery")
+				} else if err != nil {
 					return err
 				}
 			}
@@ -110,7 +125,9 @@ func ServeEtcd(p *cmdline.Process) *cobra.Command {
 				return cmdline.Usagef("%w", result.NoCluster) // before anything creates the data directory
 			}
 			warnings := result.Notes
-			if warning, err := forceNewCluster(cmd.Context(), p, flags, result.ForceNew); err != nil {
+			if onlyCheck {
+				flags.EtcdForceNew = result.ForceNew
+			} else if warning, err := forceNewCluster(cmd.Context(), p, flags, result.ForceNew); err != nil {
 				return explainVolume(p, err)
 			} else if warning != "" {
 				warnings = append(warnings, warning)
@@ -118,7 +135,7 @@ func ServeEtcd(p *cmdline.Process) *cobra.Command {
 			if len(result.Ignored) > 0 {
 				warnings = append(warnings, "these flags of etcd have no effect: "+strings.Join(result.Ignored, " "))
 			}
-			if err = serve(cmd.Context(), p, flags, warnings); result.NoCluster != nil && errors.Is(err, startup.ErrNoStartMode) {
+			if err = run(cmd.Context(), p, flags, warnings); result.NoCluster != nil && errors.Is(err, startup.ErrNoStartMode) {
 				return cmdline.Usagef("%w", result.NoCluster)
 			}
 			return explainVolume(p, err)

@@ -4,6 +4,7 @@ package servecmd
 
 import (
 	"context"
+	"log/slog"
 	"os/signal"
 	"runtime/debug"
 	"strings"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/private"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server"
@@ -24,7 +26,7 @@ import (
 
 // Serve returns the command `muster serve`.
 func Serve(p *cmdline.Process) *cobra.Command {
-	var helpAll bool
+	var helpAll, onlyCheck bool
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Run one member of a cluster",
@@ -43,6 +45,9 @@ func Serve(p *cmdline.Process) *cobra.Command {
   muster serve --token-file token --listen 10.0.0.4:2379 --peer-listen 10.0.0.4:2380 \
       --join-only --seeds 10.0.0.1:2380
 
+  # Check a configuration, also beside the running member; the exit code is 0 or 2:
+  muster serve --check --config /etc/muster/muster.yaml
+
 SIGINT or SIGTERM stops the member, which stays in its cluster and finds it again at the next start.
 Each flag is also a variable (MUSTER_PEER_LISTEN) and a key in the file of --config (peer-listen).
 A flag overrides a variable, and a variable overrides the file.`,
@@ -50,6 +55,7 @@ A flag overrides a variable, and a variable overrides the file.`,
 	}
 	flags := serveflags.New(cmd.Flags())
 	cmd.Flags().BoolVar(&helpAll, "help-all", false, "list all flags, by topic")
+	cmd.Flags().BoolVar(&onlyCheck, "check", false, "check the configuration as a start would, but start and change nothing")
 	cmd.SetUsageFunc(func(c *cobra.Command) error { return serveflags.PrintUsage(c.OutOrStderr(), c.UseLine(), helpAll) })
 	// The usual defaults of the name and the data directory depend on the host name, which changes with each container.
 	node, inImage := &flags.Server.Node, InContainer(p.Env)
@@ -64,6 +70,7 @@ A flag overrides a variable, and a variable overrides the file.`,
 		if helpAll {
 			return cmd.Help()
 		}
+		onCommandLine := onlyCheck
 		warnings, err := config.Load(cmd.Flags(), p.Env)
 		if err != nil {
 			return cmdline.Usagef("%w", err)
@@ -71,10 +78,14 @@ A flag overrides a variable, and a variable overrides the file.`,
 		if flags.EtcdFlags {
 			return cmdline.Usagef("--etcd-flags works only on the command line: muster serve --etcd-flags, followed by etcd's flags")
 		}
+		if onlyCheck != onCommandLine { // a service would end at once, and report success
+			return cmdline.Usagef("--check works only on the command line: remove MUSTER_CHECK, or the key check")
+		}
 		if inImage && node.Name == "" {
-			if stored, err := muster.Inspect(node.DataDir); err == nil { // otherwise the node is new, or serve reports the error
-				node.Name = stored.Name
-			}
+			node.Name = recovery.StoredName(node.DataDir)
+		}
+		if onlyCheck {
+			return checkError(explainVolume(p, check(cmd.Context(), p, flags, warnings)))
 		}
 		return explainVolume(p, serve(cmd.Context(), p, flags, warnings))
 	}
@@ -93,24 +104,14 @@ func serve(ctx context.Context, p *cmdline.Process, flags *serveflags.Flags, war
 	}
 	log.Info("starting muster", "version", muster.Version,
 		"peer_listen", flags.Server.Node.PeerListen, "client_listen", flags.Server.Listen)
-	for _, w := range warnings {
-		log.Warn(w)
-	}
-	cfg, err := flags.ServerConfig(log)
+	cfg, err := configure(ctx, flags, log, warnings)
 	if err != nil {
-		return cmdline.Usagef("%w", err)
-	}
-	if err := flags.CheckHostName(cfg.Node.DataDir); err != nil {
 		return err
 	}
 	// Unlocking the data directory restores the owner of the node's files. The server also writes files while the
 	// directory is not locked, so restore their owner here.
 	defer fsys.OwnerOf(fsys.OS, cfg.Node.DataDir).Keep(cfg.Node.DataDir, ballast.ServerDir)()
 	defer func() { err = fsys.ExplainAccess(cfg.Node.DataDir, err) }()
-	// server.Start checks this too, but the modes below write to the directory before they call it.
-	if err := snapshot.CheckServer(ctx, cfg.Node.DataDir); err != nil {
-		return err
-	}
 	if p.Network != nil {
 		cfg.Node.Network, private.Options(&cfg.Node).ClientNetwork = p.Network, p.Network
 	}
@@ -133,6 +134,22 @@ func serve(ctx context.Context, p *cmdline.Process, flags *serveflags.Flags, war
 		return serveStatefulSet(ctx, p, cfg, flags, log)
 	}
 	return serveStandalone(ctx, p, cfg, flags, log)
+}
+
+// configure logs the warnings, and returns the configuration that the flags describe.
+func configure(ctx context.Context, flags *serveflags.Flags, log *slog.Logger, warnings []string) (server.Config, error) {
+	for _, w := range warnings {
+		log.Warn(w)
+	}
+	cfg, err := flags.ServerConfig(log)
+	if err != nil {
+		return cfg, cmdline.Usagef("%w", err)
+	}
+	if err := flags.CheckHostName(cfg.Node.DataDir); err != nil {
+		return cfg, err
+	}
+	// server.Start checks this too, but the modes of serve write to the directory before they call it.
+	return cfg, snapshot.CheckServer(ctx, cfg.Node.DataDir)
 }
 
 // ignoreAuditSignals keeps signals related to the audit log from killing the member: SIGPIPE when the reader of

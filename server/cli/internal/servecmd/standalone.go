@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
@@ -35,7 +35,7 @@ func serveStandalone(
 	m.signals = signals
 	go pingWatchdog(ctx, log, aliveness(m.responds, func() { tryWrite(cfg.Node.DataDir) }))
 
-	start := takeover.Start{Node: &cfg.Node, EtcdFlags: flags.EtcdFlags, WALDir: flags.EtcdWALDir, ForceNew: flags.EtcdForceNew, Log: log}
+	start := m.takeover(&cfg)
 	err := cancelOnSignal(ctx, signals, func(ctx context.Context) error { return takeover.Prepare(ctx, start) })
 	if errors.Is(err, errSignal) {
 		log.Info("stopped before the node has started; the next start repeats an unfinished import")
@@ -51,6 +51,11 @@ func serveStandalone(
 		notifyStopping(config.HideTokens(err.Error()))
 	}
 	return err
+}
+
+func (m *standalone) takeover(cfg *server.Config) takeover.Start {
+	f := m.flags
+	return takeover.Start{Node: &cfg.Node, EtcdFlags: f.EtcdFlags, WALDir: f.EtcdWALDir, ForceNew: f.EtcdForceNew, Log: m.log}
 }
 
 // responds returns an error if the node's event loop hangs.
@@ -110,6 +115,5 @@ func keepsDefaultName(err error, flags *serveflags.Flags, node muster.Config) bo
 	if !errors.Is(err, muster.ErrData) || node.Name == etcdflags.DefaultMemberName || flags.HasName() {
 		return false
 	}
-	stored, err := muster.Inspect(node.DataDir)
-	return err == nil && stored.Name == etcdflags.DefaultMemberName
+	return recovery.StoredName(node.DataDir) == etcdflags.DefaultMemberName
 }

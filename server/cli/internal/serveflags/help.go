@@ -36,6 +36,7 @@ func commonFlags() string {
 	}
 	return "\nCommon flags:\n" + shown.FlagUsagesWrapped(helpWidth) + `
 More help:
+  muster serve --check ...           check these settings as a start would, but start and change nothing
   muster serve --help-all            all flags by topic: discovery, your own certificates, limits, ...
   muster serve --etcd-flags --help   run with etcd's flags, variables and configuration file
   muster help exit-codes             the exit codes

@@ -417,6 +417,9 @@ func (f *Flags) nodeRole() (cluster.NodeRole, error) {
 	return role, nil
 }
 
+// ConfigFile returns the value of --config.
+func (f *Flags) ConfigFile() string { return f.set.Lookup("config").Value.String() }
+
 // HasName reports whether the node's name was set.
 func (f *Flags) HasName() bool { return f.Server.Node.Name != "" }
 
@@ -457,7 +460,7 @@ func (f *Flags) checkNullDataDir(dataDir string) error {
 	path, _ := filepath.Abs(earlier)
 	return fmt.Errorf("configuration file %s: a null now means that the key is unset, so this member would use the data directory %s, "+
 		"but releases up to 0.6.0 kept its data in %s; to keep that data, write %s, with the quotes; otherwise move that directory away",
-		f.set.Lookup("config").Value, dataDir, cmp.Or(path, earlier), strings.Join(lines, " and "))
+		f.ConfigFile(), dataDir, cmp.Or(path, earlier), strings.Join(lines, " and "))
 }
 
 // joinToken returns the contents of the token file, which may be any bytes.

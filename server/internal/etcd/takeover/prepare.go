@@ -17,6 +17,7 @@ package takeover
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -27,6 +28,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/fsys"
@@ -48,11 +50,16 @@ type Start struct {
 // it returns an error with advice for the operator. On success, etcd's files have been moved to where etcd can't serve
 // them.
 //
+// In a dry run of s.Node, Prepare only returns such errors, and changes no file.
+//
 // Prepare may change how s.Node finds its cluster, and wrap s.Node.OnEvent. After a crash, the next call resumes.
 func Prepare(ctx context.Context, s Start) error {
 	dir := s.Node.DataDir
 	if err := checkNoExport(dir); err != nil {
 		return err
+	}
+	if private.Options(s.Node).DryRun {
+		return s.dryRun(ctx)
 	}
 	if _, err := os.Stat(dir); err == nil { // a new directory belongs to the user who starts the node
 		defer keepOwner(dir)()
@@ -63,23 +70,7 @@ func Prepare(ctx context.Context, s Start) error {
 		return err
 	}
 	_ = os.RemoveAll(filepath.Join(dir, exportDir)) // an interrupted export may have left a large file
-	now, err := inspectMember(dir)
-	if err != nil {
-		return err
-	}
-	switch earlier := r.earlierData(dir, now); {
-	case isStaged(dir):
-		err = s.restoreStaged(ctx, &r)
-	case earlier != "":
-		err = s.refusePutBack(earlier, now)
-	case !hasNode(dir) && r.isSeparated(now):
-		err = s.refuseSeparated(now)
-	case now.hasEtcdFiles():
-		err = s.withEtcdFiles(ctx, &r, now)
-	default:
-		err = s.withoutEtcdFiles(&r, now)
-	}
-	if err != nil {
+	if err := s.handleMember(ctx, &r); err != nil {
 		return err
 	}
 	if r.Member.hasEtcdFiles() {
@@ -95,6 +86,44 @@ func Prepare(ctx context.Context, s Start) error {
 		s.Node.JoinOnly, s.Node.Expect = true, 0
 	}
 	return nil
+}
+
+// errNewData ends a dry run at the step that would replace the node's files.
+var errNewData = errors.New("the node's files would be replaced")
+
+// dryRun is [Prepare] for a dry run.
+func (s Start) dryRun(ctx context.Context) error {
+	r, err := loadRecord(s.Node.DataDir)
+	resumes := private.Options(s.Node).NewData || r.Retiring != "" || r.Swap != swap{}
+	if r.dryRun = true; err == nil && !resumes {
+		err = s.handleMember(ctx, &r)
+	}
+	if resumes || errors.Is(err, errNewData) {
+		private.Options(s.Node).NewData = true
+		return nil
+	}
+	return err
+}
+
+// handleMember imports, accepts or refuses the subdirectory "member". It updates r.
+func (s Start) handleMember(ctx context.Context, r *memberRecord) error {
+	dir := s.Node.DataDir
+	now, err := inspectMember(dir)
+	if err != nil {
+		return err
+	}
+	switch earlier := r.earlierData(dir, now); {
+	case isStaged(dir):
+		return s.restoreStaged(ctx, r)
+	case earlier != "":
+		return s.refusePutBack(earlier, now)
+	case !hasNode(dir) && r.isSeparated(now):
+		return s.refuseSeparated(now)
+	case now.hasEtcdFiles():
+		return s.withEtcdFiles(ctx, r, now)
+	default:
+		return s.withoutEtcdFiles(r, now)
+	}
 }
 
 // IsPending reports whether [Prepare] must run before a node starts on dir. That is the case if:
@@ -170,6 +199,8 @@ func (s Start) withEtcdFiles(ctx context.Context, r *memberRecord, now memberDir
 		return s.refuseCluster(etcd)
 	case etcd.HasV2Keys:
 		return s.refuseV2()
+	case r.dryRun:
+		return errNewData
 	}
 	opt := restore.Options{Name: s.Node.Name, Cluster: s.Node.Cluster, Seeds: seeds(etcd)}
 	if alone {
@@ -225,7 +256,7 @@ func (s Start) withoutEtcdFiles(r *memberRecord, now memberDir) error {
 			return err
 		}
 	}
-	if !s.EtcdFlags && r.Created.IsZero() && now.Content == nothing {
+	if r.dryRun || !s.EtcdFlags && r.Created.IsZero() && now.Content == nothing {
 		return nil
 	}
 	return r.adopt(dir, now)
@@ -263,6 +294,9 @@ func (s Start) wipe(r *memberRecord) error {
 	if joinOnly && (len(s.Node.Seeds) == 0 || isAlone(dir)) {
 		return s.refuseWipe()
 	}
+	if r.dryRun {
+		return errNewData
+	}
 	if err := replaceNode(dir, r, memberRecord{JoinOnly: joinOnly}, s.Log); err != nil {
 		return err
 	}
@@ -279,7 +313,7 @@ func (s Start) wipe(r *memberRecord) error {
 // confirm saves the current state of the "member" subdirectory in recordFile. This marks an etcd import as finished, or
 // a copied data directory as accepted. If neither applies, confirm does nothing.
 func (r *memberRecord) confirm(dir string, now memberDir) error {
-	if !r.Importing && !r.copied {
+	if r.dryRun || !r.Importing && !r.copied {
 		return nil
 	}
 	r.Member, r.Importing = now, false

@@ -92,6 +92,7 @@ type memberRecord struct {
 	WALDir  string `json:"wal_dir,omitempty"`
 
 	copied bool // see Created
+	dryRun bool // no file may be changed
 }
 
 // swap describes how the subdirectory "member" is replaced. Both paths are relative to the data directory.

@@ -111,7 +111,9 @@ func (s Start) restoreStaged(ctx context.Context, r *memberRecord) error {
 	if !s.Node.Role.MayLead() {
 		return refuse(fmt.Errorf("%s has a restored snapshot, which a %s can't use", dir, s.Node.Role), "Give it an empty data directory.")
 	}
-	s.Log.Info("restoring the snapshot that etcdutl has left", "file", s.path(stagedSnapshot))
+	if !r.dryRun {
+		s.Log.Info("restoring the snapshot that etcdutl has left", "file", s.path(stagedSnapshot))
+	}
 	file, settings, err := openStaged(ctx, dir)
 	if errors.Is(err, os.ErrPermission) || ctx.Err() != nil {
 		return cmp.Or(ctx.Err(), err)
@@ -121,6 +123,9 @@ func (s Start) restoreStaged(ctx context.Context, r *memberRecord) error {
 			"Restore the snapshot again, and replace that subdirectory as a whole.")
 	}
 	defer file.Close()
+	if r.dryRun {
+		return errNewData
+	}
 	if s.givesUp(ctx, settings.Seeds) {
 		settings.Seeds, settings.Alone = "", s.Node.Name
 	}
