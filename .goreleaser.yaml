@@ -63,6 +63,7 @@ nfpms:
       - {src: contrib/systemd/muster.yaml, dst: /etc/muster/muster.yaml, type: config|noreplace, file_info: &file {mode: 0644}}
       - {src: bin/release/muster.service, dst: /lib/systemd/system/muster.service, packager: deb}
       - {src: bin/release/muster.service, dst: /usr/lib/systemd/system/muster.service, packager: rpm}
+      - {src: contrib/systemd/check-service, dst: /usr/lib/muster/check-service, file_info: {mode: 0755}}
       - {src: bin/release/completions/muster.bash, dst: /usr/share/bash-completion/completions/muster}
       - {src: bin/release/completions/muster.fish, dst: /usr/share/fish/vendor_completions.d/muster.fish}
       - {src: bin/release/completions/muster.zsh, dst: /usr/share/zsh/vendor-completions/_muster, packager: deb}
@@ -74,6 +75,7 @@ nfpms:
       - {src: docs/, dst: /usr/share/doc/muster, file_info: *file}
       - {src: bin/release/monitoring/*, dst: /usr/share/muster/monitoring}
       - {dst: /etc/muster, type: dir, packager: rpm}
+      - {dst: /usr/lib/muster, type: dir, packager: rpm}
       - {dst: /usr/share/doc/muster, type: dir, packager: rpm}
       - {dst: /usr/share/doc/muster/from-etcd, type: dir, packager: rpm}
       - {dst: /usr/share/doc/muster/internals, type: dir, packager: rpm}
@@ -98,6 +100,11 @@ nfpms:
         dependencies: [passwd]
       rpm:
         dependencies: [/usr/sbin/useradd]
+        scripts:
+          preinstall: contrib/package/preinstall
+          postinstall: contrib/package/postinstall
+          preremove: contrib/package/preremove
+          postremove: contrib/package/postremove
     deb:
       lintian_overrides: [statically-linked-binary]
 

@@ -1,5 +1,7 @@
 # The configuration of this member. The keys are the flags of `muster serve` without their
-# dashes: see `man muster-serve`. After a change, run `systemctl restart muster`.
+# dashes: see `man muster-serve`. After a change, run
+#
+#   muster serve --check --config /etc/muster/muster.yaml && systemctl restart muster
 
 # A cluster of one member, for clients on this machine at 127.0.0.1:2379.
 single: true
