@@ -40,7 +40,7 @@ var gate = []check{
 	asRoot("make kubeadm-test", "kubeadm containerd"),
 	asRoot("make chart-test", "helm kubectl kube-apiserver"),
 	asRoot("make controlplane-test", "kube-apiserver"),
-	asRoot("make release-test", "goreleaser syft helm podman systemd-nspawn"),
+	asRoot("make release-test", "goreleaser syft helm podman systemd-nspawn rpm"),
 	installed("make monitoring-test", "prometheus promtool"),
 	installed("make console-test", "npm chromium"),
 	installed("make backup-test", "rclone weed"),

@@ -178,7 +178,7 @@ var rules = []rule{
 	{files: "contrib/systemd", tests: "test/process"},
 	{ // packages and the image
 		code:  "cmd/muster server/cli/internal/servecmd",
-		files: "go.* .goreleaser.yaml tools/release contrib/compose contrib/package contrib/systemd",
+		files: "go.* .goreleaser.yaml tools/release contrib/compose contrib/package contrib/systemd docs/operate/upgrading.md",
 		suite: "test/deploy/release",
 		run:   []check{secondTier("release-test", "QUICK=1")},
 	},

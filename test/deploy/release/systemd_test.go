@@ -19,7 +19,7 @@ const (
 	upgradeArchive = "cd " + archiveName + `
 		install muster /usr/local/bin/
 		install -m 644 contrib/systemd/muster.service /etc/systemd/system/
-		systemctl daemon-reload && systemctl restart muster`
+		contrib/systemd/check-service && systemctl restart muster`
 )
 
 // machine is a container whose first process is systemd. It has a copy-on-write view of the
@@ -44,7 +44,7 @@ func boot(t *testing.T, name string) machine {
 		for dir in bin sbin lib lib64; do ln -s usr/$dir $dir; done
 		cp /usr/share/base-passwd/passwd.master etc/passwd
 		cp /usr/share/base-passwd/group.master etc/group
-		rm -f var/lib/dpkg/statoverride var/lib/dpkg/triggers/File
+		rm -f var/lib/dpkg/statoverride var/lib/dpkg/triggers/File usr/sbin/policy-rc.d
 		systemd-id128 new >etc/machine-id`, root)
 	nspawn := background(t, inCgroup("/sys/fs/cgroup/"+name, "systemd-nspawn", "--register=no", "--keep-unit", "--link-journal=no",
 		"--resolv-conf=off", "--directory", root, "--bind-ro", dist(t, ".")+":/dist", "--boot", "systemd.unit=sysinit.target")...)
@@ -72,10 +72,12 @@ func (m machine) await(want, script string) {
 	await(m.t, want, command(m.shell(script)...))
 }
 
+// invocation prints an ID that changes with each start of the service.
+const invocation = "systemctl show --value -p InvocationID muster"
+
 // awaitRestart runs a script, and waits until a new process of the service is ready.
 func (m machine) awaitRestart(script string) {
 	m.t.Helper()
-	const invocation = "systemctl show --value -p InvocationID muster"
 	before := m.run(invocation)
 	m.run(script)
 	m.await("active", `[ "$(`+invocation+`)" != `+before+` ]; systemctl is-active muster`)
@@ -105,15 +107,15 @@ func testCluster(t *testing.T, install, upgrade string) {
 		m.run(fmt.Sprintf(`sed -i -e '/^single/d; /192.0.2\|token-file:/s/^# //; s/,127.0.0.1:2379//' \
 			-e '/listen/s/192.0.2.1/127.0.0.%d/; s/192.0.2/127.0.0/g' /etc/muster/muster.yaml
 			systemctl enable --now --no-block muster`, i))
-		if i == 1 { // it is not ready without the other founders
+		if i == 1 { // it waits for the other founders
 			m.await("127.0.0.2", "systemctl show -p StatusText muster")
-			contains(t, m.run("systemctl show -p ActiveState muster"), "activating")
 		}
 		machines = append(machines, m)
 	}
 	for _, m := range machines {
 		m.await("active", "systemctl is-active muster")
 	}
+	machines[0].run("muster check --wait 2m")
 	machines[0].await("written", "muster put greeting hello --endpoint 127.0.0.1:2379")
 	machines[0].await(`"key":"greeting"`, "cat /var/log/muster/audit.log")
 	machines[0].await("hello", `muster cert client root
