@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/replicated"
 )
 
@@ -87,16 +88,20 @@ type MemberLine struct {
 	Lag *cluster.Lag `json:"lag,omitempty"`
 
 	Protection Protection `json:"protection,omitzero"` // zero if the member does not report it
+
+	// Reasons lists what the member waits for. It is nil if the member doesn't respond, or runs release 0.6.0.
+	Reasons []event.Reason `json:"reasons,omitzero"`
 }
 
 // memberStatus is what a member tells the others about itself.
 type memberStatus struct {
 	cluster.Status
-	Protection Protection `json:"protection,omitzero"`
+	Protection Protection     `json:"protection,omitzero"`
+	Reasons    []event.Reason `json:"reasons,omitzero"`
 }
 
 func (h *Handler) ownStatus(st *cluster.Status) memberStatus {
-	return memberStatus{*st, h.protection()}
+	return memberStatus{*st, h.protection(), append([]event.Reason{}, h.node.Why()...)}
 }
 
 // Status returns what the node knows about itself and the cluster.
@@ -178,7 +183,7 @@ func merge(st *cluster.Status, views []memberStatus, errs []error, waited time.D
 		}
 		if v := &views[i]; errs[i] == nil {
 			line.Term, line.Committed, line.Applied, line.First, line.LogBytes = v.Term, v.Committed, v.Applied, v.First, v.LogBytes
-			line.Protection = v.Protection
+			line.Protection, line.Reasons = v.Protection, v.Reasons
 			own, _ := v.Member(m.ID)
 			line.Release = own.Release
 			line.DiskStalled, line.ApplyStalled = max(line.DiskStalled, own.DiskStalled), max(line.ApplyStalled, own.ApplyStalled)

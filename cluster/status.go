@@ -29,6 +29,8 @@ type Status struct {
 	// Size is the number of voters that the operator has asked for, either in the policy or by the number of
 	// founders. No automatic change leaves fewer voters. Size is 0 before the node is a member.
 	Size int `json:"size,omitempty"`
+	// MinCopies is the value of [Policy.MinCopies] that is in effect, which may come from the node's configuration.
+	MinCopies int `json:"min_copies,omitempty"`
 
 	Announced []Announced `json:"announced,omitempty"` // members announced but not joined yet; sorted by ID
 	Features  Features    `json:"features,omitempty"`  // the features that the cluster requires

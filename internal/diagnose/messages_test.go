@@ -49,6 +49,7 @@ var sections = map[string]string{
 	"table_machine.go":      "The state machine",
 	"table_damage.go":       "Damaged files",
 	"table_doubt.go":        "A log that may lack its end",
+	"table_check.go":        "Findings of a check",
 	"table_stopped.go":      "The node has stopped",
 }
 
@@ -65,6 +66,7 @@ var usualCases = map[string][]string{
 	reasoncode.NoQuorumReachable:   {"NoQuorumReachable", "NoQuorumReachableStandby"},
 	reasoncode.RolledBack:          {"RolledBack", "RolledBackStopped"},
 	reasoncode.StoreFilled:         {"StoreFilled", "StoreFilledByHistory"},
+	"member_needed":                {"NeededForQuorum", "NeededForCopies", "NeededForData"},
 	"voter_stalled":                {"VoterStalledSlow"},
 	reasoncode.WouldLoseQuorum:     {"WouldLoseQuorum", "WouldLoseQuorumRemove"},
 }

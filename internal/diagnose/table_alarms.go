@@ -7,16 +7,16 @@ import (
 
 // Diagnostic messages about the alarms of the etcd API.
 var (
-	AlarmNoSpace = reason[func(member string) Reason]("alarm_nospace",
+	AlarmNoSpace = reason[func(member string) Reason](reasoncode.AlarmNoSpace,
 		"no member takes puts: {member} has reached its quota, or its disk is short of space (alarm NOSPACE)",
 		"compact the history, or delete keys and compact; or, if {member} reports disk_reserve, free some space on its disk; "+
 			"or, if the store has a quota and has reached it, restart the members one at a time with a larger {--quota-backend-bytes}; "+
 			"then run `muster alarm disarm`")
-	AlarmNoSpaceGone = reason[func(member string) Reason]("alarm_nospace",
+	AlarmNoSpaceGone = reason[func(member string) Reason](reasoncode.AlarmNoSpace,
 		"no member takes puts: the alarm NOSPACE was raised for {member}, which is not in this cluster; "+
 			"it was removed, or the alarm was restored from a snapshot",
 		"run `muster alarm disarm`; a member that is short of space raises the alarm again")
-	AlarmNoSpaceCorrupt = reason[func(member string) Reason]("alarm_nospace", "",
+	AlarmNoSpaceCorrupt = reason[func(member string) Reason](reasoncode.AlarmNoSpace, "",
 		"follow the advice for the alarm CORRUPT first: that alarm refuses deletes, and `muster alarm disarm` clears both alarms")
 	AlarmCorrupt = reason[func(member string) Reason](reasoncode.AlarmCorrupt,
 		"no member takes writes: {member} holds other data than the others (alarm CORRUPT)",

@@ -11,9 +11,9 @@ const (
 
 // Diagnostic messages about writes that are stored on fewer disks than usual, or refused for lack of copies.
 var (
-	FewerCopies = reason[func(copies int, lacking []string) Reason]("degraded",
+	FewerCopies = reason[func(copies int, lacking []string) Reason](reasoncode.Degraded,
 		"each write is on only {copies:disk}: the witness votes in place of {lacking}", startLacking)
-	FewerCopiesAlone = reason[func(copies int) Reason]("degraded",
+	FewerCopiesAlone = reason[func(copies int) Reason](reasoncode.Degraded,
 		"each write is on only {copies:disk}, because no other voter holds the data; writes don't wait for learners or standbys",
 		addData+"; if one is enough, run `muster policy set target-voters=1`")
 	WritesRefused = reason[func(copies, minCopies int, lacking []string) Reason](reasoncode.WritesRefused,

@@ -50,7 +50,7 @@ var (
 	OpenPortFounder  = reason[func(ports []string) Reason]("open_port",
 		"this node accepts anyone at its {ports}, so it founds no cluster; it can only join one that exists",
 		"for a new cluster, start all nodes with a cluster token in {--token-file}, which `muster token new` prints"+trustedNetwork)
-	JoinsWait = reason[func(count int, nodes []string, limit int) Reason]("joins_wait",
+	JoinsWait = reason[func(count int, nodes []string, limit int) Reason](reasoncode.JoinsWait,
 		"{count:new member} are catching up, and no more are added at the same time; waiting to join: {nodes}",
 		"wait: {limit} members catch up at a time; `muster status` shows their progress")
 	WaitingForLeader = reason[func(addr string) Reason]("waiting_for_leader",

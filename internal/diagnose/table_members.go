@@ -134,7 +134,7 @@ var (
 		"{member} would become the leader, but changes are paused: {cause}", "")
 	NoQuorum = reason[func(active, voters int, startTheMissingVoters Advice) Reason](reasoncode.NoQuorum,
 		"only {active} of {voters:voter} respond: nothing can be decided", "{start the missing voters}")
-	Announced = reason[func(role, addresses string, id cluster.NodeID) Reason]("announced",
+	Announced = reason[func(role, addresses string, id cluster.NodeID) Reason](reasoncode.Announced,
 		"a {role} was announced at {addresses} ({ID}), and no node has joined from there",
 		"start it with that address as its advertised peer address; or withdraw the announcement with `muster remove {ID}`")
 )

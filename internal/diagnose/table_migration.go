@@ -1,11 +1,13 @@
 package diagnose
 
+import "github.com/musterhq/muster/internal/reasoncode"
+
 // Diagnostic messages about a migration from etcd.
 var (
-	Migrating = reason[func(endpoints string) Reason]("migrating",
+	Migrating = reason[func(endpoints string) Reason](reasoncode.Migrating,
 		"no member takes writes: the cluster follows etcd at {endpoints}",
 		"check with `muster migrate status`, run `muster migrate finish`, and point the clients at this cluster")
-	MigratingCopying = reason[func(endpoints string) Reason]("migrating",
+	MigratingCopying = reason[func(endpoints string) Reason](reasoncode.Migrating,
 		"no member serves reads or writes: the cluster is copying the data of etcd at {endpoints}",
 		"wait; `muster migrate status` shows the progress")
 	MigrationAborted = reason[func(endpoints string) Reason]("migration_aborted",

@@ -27,11 +27,11 @@ var (
 	WitnessHadSecrets = reason[func(ids []string) Reason]("witness_has_secrets",
 		"a former witness has had root's secrets, and these authorities and cluster tokens still work: {ids}",
 		"give the members "+newSecrets)
-	WitnessNotJoined = reason[func(name, addr, state, tokenID string) Reason]("witness_not_joined",
+	WitnessNotJoined = reason[func(name, addr, state, tokenID string) Reason](reasoncode.WitnessNotJoined,
 		"the witness {name} has a witness token, but has not joined from {addr}: {state}",
 		"start it there with that token as its {--token-file} and an empty data directory, and open that port for the members. "+
 			"To give it up, run `muster token revoke {token ID}`")
-	WitnessTokenUnused = reason[func(name, tokenID string) Reason]("witness_not_joined",
+	WitnessTokenUnused = reason[func(name, tokenID string) Reason](reasoncode.WitnessNotJoined,
 		"the witness {name} is a member and runs, but the later witness token {token ID} for it is unused",
 		"to keep the witness as it is, run `muster token revoke {token ID}`. "+
 			"To replace it, stop it, and start it with the later token as its {--token-file} and an empty data directory")

@@ -20,6 +20,7 @@ const (
 	RateLimited = "rate_limited"
 	JoinRefused = "join_refused"
 	NotApproved = "not_approved"
+	JoinsWait   = "joins_wait"
 
 	// Codes that explain why a member is not promoted or removed.
 	AnnouncedLearner  = "announced_learner"
@@ -38,6 +39,9 @@ const (
 	RemovalWaits      = "removal_waits"
 	ChangePending     = "change_pending"
 	NoQuorum          = "no_quorum"
+	Announced         = "announced"
+	WitnessNotJoined  = "witness_not_joined"
+	Degraded          = "degraded"
 
 	// Codes for refused membership changes.
 	UnknownMember  = "unknown_member"
@@ -53,6 +57,7 @@ const (
 	// Codes for a missing leader, and for broken connections between members.
 	NoQuorumReachable = "no_quorum_reachable"
 	NoLeader          = "no_leader"
+	LeaderSilent      = "leader_silent"
 	VoteSplit         = "vote_split"
 	LogInDoubt        = "log_in_doubt"
 	WitnessAhead      = "witness_ahead"
@@ -69,7 +74,9 @@ const (
 	ConflictLogsDiffer      = "conflict_logs_differ"
 	DataDiffers             = "data_differs"
 
-	// Alarms.
+	// Alarms, and a migration from etcd.
+	Migrating    = "migrating"
+	AlarmNoSpace = "alarm_nospace"
 	AlarmCorrupt = "alarm_corrupt"
 
 	// Space and quotas by prefix.

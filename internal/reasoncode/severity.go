@@ -22,7 +22,7 @@ var bySeverity = map[string]string{
 		not_voter others_found promoting rate_limited read_replica receiving_snapshot removing_dead removing_wiped
 		replacing_dead replacing_witness snapshot_receiving snapshot_sending spreading_zones standby swapping_wiped
 		unknown_member waiting_for_acceptance waiting_for_coordinator waiting_for_first_answer waiting_for_promises
-		waiting_for_restored_node`,
+		waiting_for_restored_node change_planned`,
 	Warning: `
 		announced apply_slow audit_failing auto_restore_waits auto_restore_would_fail backup_damaged backup_failing
 		backup_not_allowed backup_not_resumed backup_not_set backup_not_shared backup_overdue
@@ -51,7 +51,7 @@ var bySeverity = map[string]string{
 		seed_unreachable seeds_differ single_after_accept state_differs state_unreadable stopped target_unknown
 		too_few_eligible too_many_eligible version_differs vote_split voter_silent voter_stalled voter_stuck
 		voter_wiped waiting_for_holder waiting_for_leader witness_ahead witness_not_dialled witness_token_revoked
-		writes_refused`,
+		writes_refused leader_silent member_behind member_needed member_silent not_checked not_connected`,
 }
 
 // Severity returns the severity of a code, and reports whether the code is known. An unknown code is critical.

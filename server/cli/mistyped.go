@@ -17,18 +17,17 @@ import (
 // harmless lists the names of commands, at any level, that change nothing in a cluster. Only they
 // are suggested for a mistyped command, because users run a suggestion without reading its help.
 var harmless = []string{
-	"completion", "console", "demo", "du", "get", "healthcheck", "help", "history", "inspect", "list", "members", "plan",
-	"policy", "save", "serve", "status", "timetolive", "top", "verify", "version", "watch", "why",
+	"check", "completion", "console", "demo", "du", "get", "healthcheck", "help", "history", "inspect", "list", "members",
+	"plan", "policy", "save", "serve", "status", "timetolive", "top", "verify", "version", "watch", "why",
 }
 
 // etcdctlCommands says what to use in place of each etcdctl command that muster lacks. It names only commands that
 // change nothing, because users may run them without reading their help.
 var etcdctlCommands = map[string]string{
-	"check":       "etcdctl's command works with muster",
 	"defrag":      "muster frees the space after a compaction by itself, and needs no defrag",
 	"downgrade":   "to go back to etcd, run `muster snapshot save`, and restore the file with etcdutl",
 	"elect":       "etcdctl's command works with muster",
-	"endpoint":    "`muster status` shows all members, and `muster healthcheck` checks the local one",
+	"endpoint":    "`muster status` shows all members, and `muster check` checks them",
 	"make-mirror": "etcdctl's command works with muster; to keep the revisions, see `muster help migrate`",
 	"member":      "`muster members` lists the members; to add one, see `muster help serve`",
 	"move-leader": "see `muster help transfer`",

@@ -66,8 +66,8 @@ func rootCommand(p *cmdline.Process) *cobra.Command {
 			clustercmd.Role(p), clustercmd.User(p),
 		}},
 		{"Inspect the cluster:", []*cobra.Command{
-			clustercmd.Console(p), servecmd.Healthcheck(p), clustercmd.Members(p), clustercmd.Plan(p), clustercmd.Status(p),
-			clustercmd.Top(p), versionCommand(p), clustercmd.Why(p),
+			clustercmd.Check(p), clustercmd.Console(p), servecmd.Healthcheck(p), clustercmd.Members(p), clustercmd.Plan(p),
+			clustercmd.Status(p), clustercmd.Top(p), versionCommand(p), clustercmd.Why(p),
 		}},
 		{"Change the cluster:", []*cobra.Command{
 			clustercmd.Approve(p), clustercmd.Leave(p), clustercmd.Pause(p), clustercmd.Policy(p),

@@ -13,17 +13,28 @@ const statusJSON = `{"cluster":"c","cluster_id":"0000000000000009000000000000000
 {"id":"0000000000000003","name":"c","role":"learner","leader":false,"peer_addr":"h3:2380","client_addr":"","zone":"","term":3,"match":0,"committed":0,"applied":0,"first":0,"log_bytes":0,"snapshot_sent":2048,"snapshot_total":3145728}]}`
 
 func TestStatusTable(t *testing.T) {
-	e := answering(t, map[string]string{"GET /v1/status?cluster=1": statusJSON})
+	e := answering(t, map[string]string{
+		"GET /v1/status?cluster=1": statusJSON, "GET /v1/status": "{}", "GET /v1/plan": "{}",
+		// As from release 0.6.0, the reasons have no severity.
+		"GET /v1/why?cluster=1": `{"id":"0000000000000001","reasons":[{"code":"standby","text":"c is a standby"},
+{"code":"disk_low","text":"little space"},{"code":"alarm_nospace","text":"no puts"},{"code":"later","text":"something new"}]}`,
+	})
 	code, out, stderr := runMuster(nil, "status", "--endpoint", "http://"+e+"/")
 	want := `cluster  c  00000000000000090000000000000000
 leader   a (0000000000000001)
 term     3
-the voters are being changed
 
 ID                NAME  ROLE     CLIENTS  PEERS    MATCH  COMMITTED  APPLIED  RELEASE
 0000000000000001  a     leader   h1:2379  h1:2380  12     12         12       0.7.0
 0000000000000002  bb    voter    h2:2379  h2:2380  4      -          -        unknown  dial tcp: refused
 0000000000000003  c     learner  -        h3:2380  -      -          -        unknown  receives a snapshot: 2.0 KiB of 3.0 MiB
+
+critical no puts (reported by a)
+critical something new (reported by a)
+critical bb does not respond: dial tcp: refused
+critical c has not caught up: it has applied the log up to index 0 of 12
+warning  little space (reported by a)
+info     another change of the membership is in progress
 `
 	if code != cmdline.ExitOK || out != want || stderr != "" {
 		t.Errorf("exit %d\n%s%s\nwant\n%s", code, out, stderr, want)
@@ -48,6 +59,9 @@ ID                NAME  ROLE     CLIENTS  PEERS    MATCH  COMMITTED  APPLIED  RE
 0000000000000009  a     leader   -        h1:2380  -      -          -        unknown
 0000000000000002  b     voter    -        h2:2380  -      -          -        unknown  lost its disk; 0000000000000001 replaces it; no answer
 0000000000000001  b     learner  -        h2:2380  -      -          -        unknown  new disk; replaces 0000000000000002
+
+critical b does not respond: no answer
+critical no leader responds
 `
 	if code != cmdline.ExitOK || out != want || stderr != "" {
 		t.Errorf("exit %d\n%s%s\nwant\n%s", code, out, stderr, want)

@@ -80,6 +80,7 @@ var allowed = map[string]string{
 	// The commands for snapshots read the library's own files.
 	"server/internal/backup":          small + public + files + "internal/clusterversion internal/recovery server internal/kv internal/storage/snapshot internal/replicated",
 	"server/internal/backup/founding": small + public + files + "server internal/adminapi internal/diagnose internal/node/member internal/storage/datadir",
+	"server/cli/internal/health":      small + public + "server internal/diagnose",
 	"server/cli/internal/backupcmd":   small + public + files + "internal/recovery server internal/kv internal/storage/snapshot",
 
 	"server/internal/testkit": public + "server internal",

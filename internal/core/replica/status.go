@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -29,7 +30,7 @@ func (r *Replica) Status() cluster.Status {
 		First: r.storage.log.FirstIndex(), Last: r.last,
 		Joint: r.joint(), Policy: r.membership.Policy, Announced: slices.Clone(r.membership.Announced),
 		Degraded: r.degraded.status, Size: membership.Size(&r.membership, r.policy()), AvoidWrites: r.AvoidsWrites(),
-		Transferring: r.election.electsSuccessor(),
+		Transferring: r.election.electsSuccessor(), MinCopies: cmp.Or(r.membership.Policy.MinCopies, r.cfg.Policy.MinCopies),
 	}
 	progress, due := r.peers.progress(), r.planner.dueToVote()
 	for _, m := range r.membership.Members {

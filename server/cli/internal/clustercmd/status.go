@@ -12,22 +12,24 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/cli/internal/health"
 )
 
 // Status returns the command `muster status`.
 func Status(p *cmdline.Process) *cobra.Command {
-	return client.Command(p, &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show the members of the cluster, the leader, and how up to date each member is",
-	}, func(ctx context.Context, s *client.Session, _ []string) error {
-		st, err := s.ClusterStatus(ctx)
+		Short: "Show the members of the cluster, the leader, and every problem",
+	}
+	return client.Command(p, cmd, func(ctx context.Context, s *client.Session, _ []string) error {
+		sample, err := health.Take(cmd.Context(), s.Client)
 		if err != nil {
 			return err
 		}
+		st := clusterStatus{sample.Cluster, sample.Whole().Problems}
 		if st.ClusterID.IsZero() && !s.JSON() {
 			return explainNode(ctx, s)
 		}
@@ -35,9 +37,14 @@ func Status(p *cmdline.Process) *cobra.Command {
 	})
 }
 
-// printStatus prints the output of `muster status`. It doesn't show that a member's data differs, or that an alarm or a
-// full disk refuses writes; `muster why` does.
-func printStatus(w io.Writer, st admin.ClusterStatus) {
+// clusterStatus is the result of `muster status`.
+type clusterStatus struct {
+	admin.ClusterStatus
+	Problems []health.Problem `json:"problems"`
+}
+
+// printStatus prints the output of `muster status`.
+func printStatus(w io.Writer, st clusterStatus) {
 	leader := "none"
 	if st.Leader != 0 {
 		leader = fmt.Sprintf("%s (%s)", st.LeaderName, st.Leader)
@@ -67,18 +74,6 @@ func printStatus(w io.Writer, st admin.ClusterStatus) {
 	}
 	if st.Generation > 0 {
 		cmdline.Printf(w, "generation %d: the cluster was formed again after it lost a majority\n", st.Generation)
-	}
-	if st.Degraded != nil {
-		e := event.CopiesChanged{Degraded: st.Degraded}
-		for _, m := range st.Members {
-			if st.Degraded.Lacks(m.ID) {
-				e.Lacking = append(e.Lacking, m.Name)
-			}
-		}
-		cmdline.Printf(w, "degraded %s\n", e.Text())
-	}
-	if st.Joint {
-		fmt.Fprintln(w, "the voters are being changed")
 	}
 	if st.Paused != "" {
 		cmdline.Printf(w, "automatic changes of the members are paused: %s\n", st.Paused)
@@ -123,6 +118,10 @@ func printStatus(w io.Writer, st admin.ClusterStatus) {
 		header = append(header, "ZONE", "LAG")
 	}
 	cmdline.Table(w, append(header, ""), rows)
+	if len(st.Problems) > 0 {
+		fmt.Fprintln(w)
+		printProblems(w, st.Problems)
+	}
 }
 
 // memberNotes returns the last column of `muster status`, which lists anything unusual about a member.

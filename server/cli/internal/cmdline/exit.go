@@ -24,6 +24,7 @@ const (
 	ExitDisk       ExitCode = 6
 	ExitOutput     ExitCode = 7
 	ExitIncomplete ExitCode = 8
+	ExitNo         ExitCode = 9
 )
 
 // ExitMeanings describes the exit codes, in order.
@@ -41,6 +42,7 @@ var ExitMeanings = []string{
 	ExitOutput: "the output could not be written; a change that the command has made stays in effect",
 	ExitIncomplete: "the command has finished and its result can be used, but its source is known to lack data; " +
 		"the JSON field missing lists that data",
+	ExitNo: "muster check says no: the cluster is not whole, the member must not be stopped now, or the check can't decide",
 }
 
 // ExitError is an error with an exit code, and perhaps a hint about what to do next.

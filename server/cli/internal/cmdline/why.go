@@ -102,11 +102,14 @@ func addReporter(sections []section, r event.Reason, name string) bool {
 // elapsed matches a duration such as "for 1m5s".
 var elapsed = regexp.MustCompile(`for [0-9][0-9.dhms]*`)
 
+// WithoutDurations returns the text of a reason without how long its state has lasted.
+func WithoutDurations(text string) string { return elapsed.ReplaceAllString(text, "") }
+
 // sameReport reports whether two members give the same reason. Members notice the loss of their leader at slightly
 // different times, so the durations in such a reason may differ.
 func sameReport(a, b event.Reason) bool {
 	if a.Code == reasoncode.NoQuorumReachable || a.Code == reasoncode.NoLeader {
-		a.Text, b.Text = elapsed.ReplaceAllString(a.Text, ""), elapsed.ReplaceAllString(b.Text, "")
+		a.Text, b.Text = WithoutDurations(a.Text), WithoutDurations(b.Text)
 	}
 	return a == b
 }
