@@ -66,7 +66,7 @@ func TestAliasesAndMergesAreResolved(t *testing.T) {
 	}
 }
 
-func TestFileIsReadWholeOrReported(t *testing.T) {
+func TestFileIsReadWholeOrRefused(t *testing.T) {
 	nested := "a0: &a0 [x, x]\n"
 	for i := range 70 {
 		nested += fmt.Sprintf("a%d: &a%[1]d [*a%d, *a%[2]d]\n", i+1, i)

@@ -8,7 +8,6 @@ import (
 	"runtime"
 	"strings"
 
-	"go.etcd.io/etcd/client/pkg/v3/logutil"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 )
@@ -32,8 +31,11 @@ func NewEtcdLogger(w io.Writer, level, format string) (*slog.Logger, error) {
 	default:
 		return nil, fmt.Errorf("--log-format %q: want json, console or text", format)
 	}
+	config := zap.NewProductionEncoderConfig() // with the changes of etcd's package logutil
+	config.EncodeTime = zapcore.TimeEncoderOfLayout("2006-01-02T15:04:05.000000Z0700")
+	config.EncodeDuration = zapcore.StringDurationEncoder
 	out := zapcore.Lock(zapcore.AddSync(tokenHider{w}))
-	return slog.New(zapHandler{zapcore.NewCore(newEncoder(logutil.DefaultZapLoggerConfig.EncoderConfig), out, l)}), nil
+	return slog.New(zapHandler{zapcore.NewCore(newEncoder(config), out, l)}), nil
 }
 
 // zapHandler passes records to zap, which is etcd's logger.
