@@ -24,9 +24,11 @@ func Lock(p *cmdline.Process) *cobra.Command {
 		Long: `Wait for a lock, and hold it while COMMAND runs. The exit code is that of COMMAND. Without a
 command, print the key of the lock, and hold it until interrupted.
 
-COMMAND gets the variables ETCD_LOCK_KEY and ETCD_LOCK_REV, and can't read from the terminal. If the
-lock can't be renewed, COMMAND and its children get SIGTERM shortly before the lock expires, and then
-SIGKILL. If somebody deletes the lock, they get SIGKILL at once. The exit code is then 4.`,
+COMMAND gets the variables ETCD_LOCK_KEY and ETCD_LOCK_REV, and can't read from the terminal.
+
+The work ends with the lock. When COMMAND exits, the processes that it has left get SIGTERM, and
+then SIGKILL. So does COMMAND, shortly before a lock expires that can't be renewed. If somebody
+deletes the lock or kills muster, all get SIGKILL at once. After a lost lock, the exit code is 4.`,
 		Example: "  muster lock backup -- rsync -a /data/ /backup/",
 		Args:    cobra.MinimumNArgs(1),
 	}
@@ -58,7 +60,7 @@ SIGKILL. If somebody deletes the lock, they get SIGKILL at once. The exit code i
 		}()
 		if len(command) > 0 {
 			key, revision := "ETCD_LOCK_KEY="+string(l.Key.GetKey()), fmt.Sprint("ETCD_LOCK_REV=", l.Header.GetRevision())
-			return l.Run(p.Subprocess(command, key, revision))
+			return l.Run(p, command, key, revision)
 		}
 		list := &keyList{Session: s, notes: p.Err, keysOnly: true}
 		if err := list.add(&pb.RangeResponse{Header: l.Header, Kvs: []*mvccpb.KeyValue{l.Key}, Count: 1}, true); err != nil {

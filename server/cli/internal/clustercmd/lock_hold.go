@@ -48,6 +48,7 @@ type heldLock struct {
 	lease   int64
 	grace   time.Duration
 	until   atomic.Pointer[time.Time] // the lease doesn't expire before this time
+	renewed chan struct{}             // receives a value when until has changed
 
 	held    context.Context //nolint:containedctx // its cause says why the lock was lost
 	lose    context.CancelCauseFunc
@@ -57,7 +58,7 @@ type heldLock struct {
 // acquireLock waits until it has the named lock, or a signal arrives. The lock is released ttl seconds after this process
 // has stopped renewing it. The returned Lock's methods keep reading the signals channel.
 func acquireLock(ctx context.Context, c *client.Client, name string, ttl int64, signals <-chan os.Signal) (*heldLock, error) {
-	l := &heldLock{client: c, conn: c.Conn(), signals: signals}
+	l := &heldLock{client: c, conn: c.Conn(), signals: signals, renewed: make(chan struct{}, 1)}
 	// All writes of a lock are safe to retry. Creating the key and revoking the lease are idempotent.
 	// A repeated LeaseGrant leaves an unused lease, which expires.
 	l.conn.RepeatWrites = true
@@ -102,6 +103,10 @@ func (l *heldLock) acquire(ctx context.Context, name string, ttl int64) error {
 	l.inBackground(func(conn *client.Conn) error {
 		return conn.KeepAlive(l.held, l.lease, func(_ *pb.LeaseKeepAliveResponse, until time.Time) error {
 			l.until.Store(&until)
+			select {
+			case l.renewed <- struct{}{}:
+			default:
+			}
 			return nil
 		})
 	})

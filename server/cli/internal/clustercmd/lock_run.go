@@ -2,11 +2,11 @@ package clustercmd
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
-	"runtime"
 	"syscall"
 	"time"
 
@@ -15,74 +15,88 @@ import (
 
 // Hold keeps the lock until a signal arrives. It returns an error if the lock is lost first.
 func (l *heldLock) Hold() error {
-	if _, err := l.await(nil); err != nil {
+	if _, err := l.await(nil, func(time.Time) {}); err != nil {
 		return fmt.Errorf("the lock was lost: %w", err)
 	}
 	return nil
 }
 
-// await returns the next signal, or nil when done is closed. It returns an error if the lock is lost or
-// about to be lost.
-func (l *heldLock) await(done <-chan struct{}) (os.Signal, error) {
-	for l.held.Err() == nil {
-		left := l.timeLeft() - l.grace
-		if left <= 0 {
-			l.lose(errNotRenewed)
-			break
-		}
-		select {
-		case s := <-l.signals:
+// await returns the next signal, or nil when done is closed. It returns an error if the lock is lost or about to be
+// lost. It calls extend with the time until which the work may go on, at first and after each renewal.
+func (l *heldLock) await(done <-chan struct{}, extend func(time.Time)) (s os.Signal, _ error) {
+	for ended := false; l.held.Err() == nil; {
+		if ended {
 			return s, nil
+		}
+		stop := l.until.Load().Add(-l.grace)
+		extend(stop)
+		select {
+		case s = <-l.signals:
+			ended = true
 		case <-done:
-			return nil, nil
+			ended = true
+		case <-l.renewed:
 		case <-l.held.Done():
-		case <-time.After(left):
+		case <-time.After(time.Until(stop)):
+		}
+		if time.Until(stop) <= 0 { // whatever else has happened, the guard has begun to stop the command
+			l.lose(errNotRenewed)
 		}
 	}
 	return nil, context.Cause(l.held)
 }
 
-// Run runs cmd and forwards signals to it. A nonzero exit code is returned as an error. If the lock is lost, Run
-// terminates the command and its children.
-func (l *heldLock) Run(cmd *exec.Cmd) error {
-	// Stay on this thread, because Linux kills the child process when the thread that started it exits.
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	isolate(cmd)
-	if err := cmd.Start(); err != nil {
+// Run runs a command below a guard, and forwards signals to it. A nonzero exit code is returned as an error. Run returns
+// when the command and its descendants have ended. If the lock is lost, they are terminated.
+func (l *heldLock) Run(p *cmdline.Process, command []string, env ...string) error {
+	self, err := executable()
+	if err != nil {
+		return err
+	}
+	guard := p.Subprocess(append([]string{self}, command...), env...)
+	guard.Args[0] = guardName
+	deadlines, err := guard.StdinPipe()
+	if err != nil {
+		return err
+	}
+	isolate(guard)
+	killOrphans := adoptOrphans()
+	if err := guard.Start(); err != nil {
 		return err
 	}
 	var result error
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		result = cmd.Wait()
+		if result = guard.Wait(); !guard.ProcessState.Exited() {
+			killOrphans()
+		}
 	}()
-	s, lost := l.await(done)
-	for ; s != nil; s, lost = l.await(done) {
-		signalGroup(cmd.Process, s)
+	extend := func(stop time.Time) {
+		// Convert the monotonic time now, because the clock may have been set. The write fails if the guard has exited.
+		d := deadline{Term: time.Now().Add(time.Until(stop)).UnixNano(), Grace: l.grace * 3 / 4}
+		_ = binary.Write(deadlines, binary.BigEndian, d)
+	}
+	s, lost := l.await(done, extend)
+	for ; s != nil; s, lost = l.await(done, extend) {
+		signalGroup(guard.Process, s)
 	}
 	if lost != nil {
-		// If the lease could not be renewed but has not expired yet, send SIGTERM and let the command clean up in the
-		// remaining time. Otherwise kill it at once, because another client may already hold the lock.
-		if left := l.timeLeft() - l.grace/4; errors.Is(lost, errNotRenewed) && left > 0 {
-			signalGroup(cmd.Process, syscall.SIGTERM)
-			select {
-			case <-done:
-			case <-time.After(left):
-			}
+		// If the lease has not expired yet, the command may clean up in the remaining time. Otherwise the guard must kill
+		// it at once, because another client may already hold the lock.
+		if !errors.Is(lost, errNotRenewed) {
+			_ = deadlines.Close()
 		}
-		signalGroup(cmd.Process, syscall.SIGKILL)
+		resume(guard.Process)
 		<-done
-		return &cmdline.ExitError{Code: cmdline.ExitUnknown, Err: fmt.Errorf("%s was stopped, because the lock was lost: %w", cmd.Args[0], lost)}
+		return &cmdline.ExitError{
+			Code: cmdline.ExitUnknown, Err: fmt.Errorf("%s was stopped, because the lock was lost: %w", command[0], lost),
+		}
 	}
 	failure, ok := errors.AsType[*exec.ExitError](result)
 	if !ok {
 		return result
 	}
-	code := failure.ExitCode()
-	if status, ok := failure.Sys().(syscall.WaitStatus); ok && status.Signaled() {
-		code = 128 + int(status.Signal()) // as in a shell
-	}
-	return &cmdline.ExitError{Code: cmdline.ExitCode(code), Err: fmt.Errorf("%s: %w", cmd.Args[0], result)}
+	code := exitCode(failure.Sys().(syscall.WaitStatus))
+	return &cmdline.ExitError{Code: cmdline.ExitCode(code), Err: fmt.Errorf("%s: %w", command[0], result)}
 }
