@@ -34,6 +34,7 @@ type diffSide struct {
 	Live     bool      `json:"live,omitempty"` // the state is read from the running cluster
 
 	moment archive.Moment
+	period int // see Source.use
 	state  undo.State
 }
 
@@ -69,11 +70,11 @@ func (d *diffRun) run(ctx context.Context, args []string) error {
 	}
 	var a, b diffSide
 	for i, side := range []*diffSide{&a, &b} {
-		moment, err := d.source.Series.ParseMoment(args[i], now)
+		moment, period, err := d.source.parseMoment(args[i], now)
 		if err != nil {
 			return cmdline.Usagef("%w", err)
 		}
-		side.moment, side.Live = moment, args[i] == "now" && !d.source.Direct()
+		side.moment, side.period, side.Live = moment, period, args[i] == "now" && !d.source.Direct()
 	}
 	first, second := &a, &b
 	if a.Live { // the cluster may compact its revision while a backup is unpacked
@@ -98,6 +99,7 @@ func (d *diffRun) load(ctx context.Context, side *diffSide, use func() error) (e
 		side.Time, side.state = time.Now().UTC(), cluster.StateAt(side.Revision, opt)
 		return use()
 	}
+	d.source.use(side.period)
 	// Wait until the backups cover the requested time. Having the cluster's latest revision is not enough: the backups
 	// must also show that nothing else was written up to that time.
 	if d.source.Moment = side.moment; !d.source.Direct() && !side.moment.Time.IsZero() {
@@ -133,7 +135,7 @@ func (d *diffRun) print(ctx context.Context, a, b diffSide) error {
 	case err != nil:
 	case d.session.JSON():
 		fmt.Fprintf(w, "%s\n", cmdline.CompactJSON(map[string]any{
-			"type": "end", "series": d.source.Name, "a": a, "b": b, "missing": d.missing,
+			"type": "end", "series": d.source.periods[0].name, "a": a, "b": b, "missing": d.missing,
 			"created": n.Create, "changed": n.Change, "deleted": n.Delete, "unchanged": n.Unchanged,
 		}))
 	default:

@@ -25,7 +25,8 @@ func listCommand(p *cmdline.Process) *cobra.Command {
 		Short: "Show the periods that can be restored, and the full backups",
 		Long: `Show the periods of which every moment can be restored, the gaps between them, the full
 backups and the holds. Each time can be used with --at. Files that have expired can be
-restored until their grace period ends.
+restored until their grace period ends. The series from before a recovery or a restore follow
+the current one.
 
 With --from, the command needs no cluster, and shows every series on the target. It goes by
 the names of the files and the catalog; ` + "`muster backup verify`" + ` reads them.`,
@@ -57,8 +58,14 @@ func listBackups(ctx context.Context, s *client.Session, source *Source) (listin
 		if st.ReadOnly {
 			cmdline.Printf(source.Process.Err, "warning: the cluster can't write; without a quorum, list with --from TARGET\n")
 		}
-		l, err := backups.Client{Admin: s.Reader()}.List(ctx, s.RequestTimeout())
-		return []backups.Listing{l}, err
+		for _, e := range append([]backups.Earlier{{}}, st.Earlier...) {
+			l, err := backups.Client{Admin: s.Reader(), Series: e.Series}.List(ctx, s.RequestTimeout())
+			if err != nil {
+				return nil, err
+			}
+			listings = append(listings, l)
+		}
+		return listings, nil
 	}
 	all, err := source.FindSeries(ctx)
 	for _, series := range all {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/kv/journal"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/undo"
@@ -24,6 +25,7 @@ type logRun struct {
 	prefix, since, until string
 	all, showAll         bool
 	options              archive.LogOptions
+	first, last          int // the series of --since and --until; see Source.use
 
 	suggester  undo.Suggester
 	changes    int64           // number of changes that were listed
@@ -79,9 +81,10 @@ func (l *logRun) selectKeys(args []string) error {
 }
 
 func (l *logRun) parseLimits(now time.Time) (err error) {
-	opt, series := &l.options, l.source.Series
+	opt := &l.options
+	l.first = len(l.source.periods) - 1
 	if l.source.Flags.Changed("since") {
-		if opt.Since, err = series.ParseMoment(l.since, now); err != nil {
+		if opt.Since, l.first, err = l.source.parseMoment(l.since, now); err != nil {
 			return cmdline.Usagef("--since: %w", err)
 		}
 		if opt.Since == (archive.Moment{}) {
@@ -92,11 +95,12 @@ func (l *logRun) parseLimits(now time.Time) (err error) {
 		}
 	}
 	if l.source.Flags.Changed("until") {
-		if opt.Until, err = series.ParseMoment(l.until, now); err != nil {
+		if opt.Until, l.last, err = l.source.parseMoment(l.until, now); err != nil {
 			return cmdline.Usagef("--until: %w", err)
 		}
 	}
-	if u := opt.Until; u.Revision != 0 && u.Revision < opt.Since.Revision || !u.Time.IsZero() && u.Time.Before(opt.Since.Time) {
+	if u := opt.Until; l.last > l.first ||
+		u.Revision != 0 && u.Revision < opt.Since.Revision || !u.Time.IsZero() && u.Time.Before(opt.Since.Time) {
 		return cmdline.Usagef("--until is before --since")
 	}
 	return nil
@@ -111,13 +115,49 @@ func (l *logRun) run(ctx context.Context) error {
 	if err := l.parseLimits(now); err != nil {
 		return err
 	}
-	opt := l.options
-	opt.Keys, opt.Event, opt.Unlisted = l.source.Keys, l.printEvent, l.printUnlisted
-	opt.Current = archive.Point{Revision: current, Time: now.UTC()}
-	if err := archive.Log(ctx, l.source.Target, l.source.Series, opt); err != nil {
-		return err
+	// A new series may begin with changes that the previous one has too.
+	listedIn := map[journal.Position]int{}
+	for i := l.first; i >= l.last; i-- {
+		l.source.use(i)
+		opt := l.options
+		opt.Keys, opt.Unlisted = l.source.Keys, l.printUnlisted
+		if i < l.first {
+			opt.Since = archive.Moment{}
+		}
+		if i > l.last {
+			opt.Until = archive.Moment{Seq: l.source.periods[i].end.Seq}
+		}
+		if i == 0 {
+			opt.Current = archive.Point{Revision: current, Time: now.UTC()}
+		}
+		opt.Event = func(e archive.Event) error {
+			if listedIn[e.Position] > i {
+				return nil
+			}
+			if l.source.mayRepeat(e.Position) {
+				listedIn[e.Position] = i
+			}
+			return l.printEvent(e)
+		}
+		if err := l.printSeries(); err != nil {
+			return err
+		}
+		if err := archive.Log(ctx, l.source.Target, l.source.Series, opt); err != nil {
+			return err
+		}
 	}
 	return cmp.Or(l.printEnd(), l.incomplete)
+}
+
+// printSeries prints the line that separates the changes of a series from those of the earlier one.
+func (l *logRun) printSeries() error {
+	windows := l.source.Series.Windows()
+	if l.changes == 0 || len(windows) == 0 {
+		return nil
+	}
+	first := windows[0].First
+	return l.printLine(first, "-", "a recovery or restore began a new series; it may have lost changes that are listed above",
+		map[string]any{"type": "series", "series": l.source.Name, "from": first})
 }
 
 // printLine prints one row of `muster backup log`. If the output format is JSON, it prints object instead.
@@ -155,7 +195,9 @@ type loggedChange struct {
 }
 
 func (l *logRun) printEvent(e archive.Event) error {
-	l.suggester.Add(e)
+	if !l.source.isReused(e.Revision - 1) { // no revision selects the state before such a change
+		l.suggester.Add(e)
+	}
 	l.changes += e.Count
 	c := loggedChange{
 		Type: "delete", Point: e.Point, jsonKey: newJSONKey(e.Key), Prefix: e.Count > 1, Count: e.Count,
@@ -220,8 +262,9 @@ type suggestedUndo struct {
 
 func (l *logRun) suggestions() []suggestedUndo {
 	list := []suggestedUndo{}
-	readable := l.source.Series.Without(func(name string) bool { return l.unreadable[name] })
 	for _, s := range l.suggester.Suggestions() {
+		l.source.use(l.source.periodOf(archive.Moment{Revision: s.Revision - 1}))
+		readable := l.source.Series.Without(func(name string) bool { return l.unreadable[name] })
 		args := l.source.Arguments()
 		if s.KeepNew {
 			args = append(args, "--keep-new")
@@ -242,7 +285,7 @@ func (l *logRun) printEnd() error {
 	w, suggestions := l.session, l.suggestions()
 	if w.JSON() {
 		return l.printLine(archive.Point{}, "", "", map[string]any{
-			"type": "end", "series": l.source.Name, "changes": l.changes, "undo": suggestions, "missing": l.missing,
+			"type": "end", "series": l.source.periods[0].name, "changes": l.changes, "undo": suggestions, "missing": l.missing,
 		})
 	}
 	switch {
@@ -255,7 +298,11 @@ func (l *logRun) printEnd() error {
 	default:
 		fmt.Fprintln(w, "No changes were found. KEY must be a whole key; --prefix takes the start of keys.")
 	}
-	if windows := l.source.Series.Windows(); len(windows) > 0 {
+	var windows []archive.Window
+	for _, p := range l.source.periods {
+		windows = append(p.series.Windows(), windows...)
+	}
+	if len(windows) > 0 {
 		first, last := windows[0].First, windows[len(windows)-1].Last
 		cmdline.Printf(w, "The restore points reach from %s (revision %d) to %s (revision %d).\n",
 			cmdline.LocalTime(first.Time), first.Revision, cmdline.LocalTime(last.Time), last.Revision)

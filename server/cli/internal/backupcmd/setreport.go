@@ -34,11 +34,23 @@ func previewExpiry(
 	}
 	ctx, cancel := context.WithTimeout(ctx, 3*s.RequestTimeout())
 	defer cancel()
-	series, err := archive.ReadSeries(ctx, backups.Client{Admin: s.Reader()}.Target(s.RequestTimeout()), "")
-	if err != nil {
-		return nil, err
+	var all archive.Lineage // the current series, and the earlier ones that the cluster prunes
+	for _, e := range append([]backups.Earlier{{}}, st.Earlier...) {
+		if e.Kept != "" {
+			break
+		}
+		t := backups.Client{Admin: s.Reader(), Series: e.Series}.Target(s.RequestTimeout())
+		series, err := archive.ReadSeries(ctx, t, "")
+		if err == nil {
+			series.Name = e.Series
+			series.Origin, err = archive.ReadOrigin(ctx, t, "")
+		}
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, series)
 	}
-	p, err := backups.NewPreview(series, st, next)
+	p, err := backups.NewPreview(all[0], all.Earlier(all[0]), st, next)
 	return &p, err
 }
 

@@ -1,6 +1,7 @@
 package backupcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,6 +54,9 @@ type Source struct {
 	Series   *archive.Series
 	Name     string        // of the series, also if the target is the folder of the series
 	Uploaded archive.Point // the newest state that the cluster has uploaded; zero with --from
+
+	periods []period // the current series, and then the earlier ones
+	used    int      // the index in periods that Target, Series, Name and Uploaded describe
 
 	clockLead time.Duration // see archive.ReadOptions.ReaderAhead; set by AwaitMoment
 }
@@ -146,22 +150,29 @@ func (b *Source) Parse() (err error) {
 	return nil
 }
 
-// Open lists the backup files, directly if --from is set and otherwise through the session s. It also resolves the
-// restore point named by --at-hold. The caller must call Close even if Open fails.
+// Open lists the backup files, directly if --from is set and otherwise through the session s. It selects the series
+// of the moment that the flags name. The caller must call Close even if Open fails.
 func (b *Source) Open(ctx context.Context, s *client.Session) (err error) {
 	if b.Direct() {
 		err = b.openTarget(ctx)
 	} else {
 		err = b.openCluster(ctx, s)
 	}
-	if err != nil || b.hold == "" {
+	if err != nil {
 		return err
 	}
-	h, ok := b.Series.Hold(b.hold)
-	if !ok {
-		return cmdline.WithHint(fmt.Errorf("the series %s has no hold %q", b.Name, b.hold), "`muster backup list` shows the holds.")
+	switch b.use(0); {
+	case b.hold != "":
+		i := b.periodOfHold(b.hold)
+		if i < 0 {
+			return cmdline.WithHint(fmt.Errorf("the series %s has no hold %q", b.Name, b.hold), "`muster backup list` shows the holds.")
+		}
+		b.use(i)
+		h, _ := b.Series.Hold(b.hold)
+		b.Moment = h.Moment()
+	default:
+		b.use(b.periodOf(b.Moment))
 	}
-	b.Moment = h.Moment()
 	return nil
 }
 
@@ -174,19 +185,32 @@ func (b *Source) openCluster(ctx context.Context, s *client.Session) error {
 	if st.Series == "" {
 		return cmdline.WithHint(errors.New("this cluster has taken no backups"), "To read those of another cluster, add --from TARGET.")
 	}
-	if st.Shipped != nil {
-		b.Uploaded = *st.Shipped
+	read := func(earlier string) (p period, err error) {
+		remote := backups.Client{Admin: s.Reader(), Series: earlier}.Target(s.RequestTimeout())
+		p.name, p.target = cmp.Or(earlier, st.Series), target.Waiting(remote, readOptions(b.Process).Wait)
+		p.series, err = archive.ReadSeries(ctx, p.target, "")
+		return p, err
 	}
-	remote := backups.Client{Admin: s.Reader()}.Target(s.RequestTimeout())
-	b.Name, b.Target = st.Series, target.Waiting(remote, readOptions(b.Process).Wait)
-	b.Series, err = archive.ReadSeries(ctx, b.Target, "")
+	current, err := read("")
 	if refused, ok := errors.AsType[*admin.Error](err); ok && refused.Code == admin.CodePermissionDenied {
 		return cmdline.WithHint(err, "Only the role root reads backups through the cluster. With --from TARGET, the command reads them itself.")
+	} else if err != nil {
+		return err
 	}
-	if err == nil {
-		b.Series.Catalog.Holds = st.Holds
+	if current.series.Catalog.Holds = st.CurrentHolds(); st.Shipped != nil {
+		current.uploaded = *st.Shipped
 	}
-	return err
+	b.Series, b.periods = nil, []period{current}
+	for _, e := range st.Earlier {
+		p, err := read(e.Series)
+		if err != nil { // the current series is useful without it
+			b.warn(fmt.Errorf("the earlier series %s can't be read: %w", e.Series, err))
+			break
+		}
+		p.end = cmp.Or(e.End, p.series.End()) // the uploader has not recorded the end just after a recovery
+		b.periods = append(b.periods, p)
+	}
+	return nil
 }
 
 // openTarget opens the location that --from names, chooses one cluster's backups there, and lists their files.
@@ -195,13 +219,17 @@ func (b *Source) openTarget(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	lineage := archive.Lineage(all)
 	// Ignore empty backup folders, such as that of a cluster whose first backup failed.
-	if filled := archive.Lineage(all).Filled(); len(filled) > 0 {
+	if filled := lineage.Filled(); len(filled) > 0 {
 		all = filled
 	}
-	// An earlier moment may be in any series, but the newest state is in the one that has replaced all others.
-	if newest, err := archive.Lineage(all).Newest(); err == nil && b.Moment == (archive.Moment{}) && b.hold == "" {
-		all = []*archive.Series{newest}
+	// The newest state is in the series that has replaced all others.
+	var earlier []archive.Earlier
+	if newest, err := archive.Lineage(all).Newest(); err == nil {
+		if line := lineage.Earlier(newest); !b.isAmbiguous(all, line) {
+			all, earlier = []*archive.Series{newest}, line
+		}
 	}
 	if len(all) > 1 && all[0].Name != "" {
 		return b.errSeveralSeries(all)
@@ -214,7 +242,10 @@ func (b *Source) openTarget(ctx context.Context) error {
 	for _, nested := range b.NestedLocations(all[0]) {
 		cmdline.Printf(b.Process.Err, "warning: this series contains another, which may be newer; select that with --from %s\n", wording.ShellQuote(nested))
 	}
-	b.Series, b.Name = all[0], path.Base(b.Location(all[0]))
+	b.periods = []period{{name: path.Base(b.Location(all[0])), target: b.Target, series: all[0]}}
+	for _, e := range earlier {
+		b.periods = append(b.periods, period{name: e.Name, target: b.Target, series: e.Series, end: e.End})
+	}
 	return nil
 }
 

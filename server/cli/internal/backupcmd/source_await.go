@@ -29,8 +29,8 @@ func (b *Source) OpenCurrent(ctx context.Context, s *client.Session) (revision i
 	if err != nil {
 		return 0, cmp.Or(b.Open(ctx, s), err) // Open explains a lack of permissions
 	}
-	b.Moment = archive.Moment{Revision: revision}
-	if err := b.Open(ctx, s); err != nil || b.shipped() {
+	err = b.Open(ctx, s)
+	if b.Moment = (archive.Moment{Revision: revision}); err != nil || b.shipped() {
 		return revision, err
 	}
 	if st, err := s.BackupStatus(ctx); err != nil || len(st.Problems) > 0 { // the next shipment may never come

@@ -79,9 +79,13 @@ func (b *Source) hintForMissingMoment() string {
 			"show that. If the cluster still runs, `muster backup now` brings them up to date.", lastRevision)
 	case at.Time.After(last.Time) || at.Revision > last.Revision:
 		return fmt.Sprintf("For the last restore point, use %s.", lastRevision)
+	case tooEarly && b.used+1 < len(b.periods):
+		end := b.periods[b.used+1].end
+		return fmt.Sprintf("The backups from before the recovery or restore end at %s (revision %d).",
+			end.Time.Local().Format(time.RFC3339Nano), end.Revision)
 	case tooEarly && !b.Direct():
-		return "Only the cluster's current series was read, as the uploading member sees it. For the backups from before a restore or\n" +
-			"`muster recover force-new`, or those in another member's directory, add --from TARGET."
+		return "The backups were read as the uploading member sees them. For those of another cluster, or those in another\n" +
+			"member's directory, add --from TARGET."
 	}
 	return "For a restore point that is named above, use " + b.revisionArgument("N") + "."
 }
@@ -183,5 +187,8 @@ func (b *Source) Locate(ctx context.Context, s *client.Session, h *archive.Hold)
 	restored, err := b.Verify(ctx, b.Moment)
 	point := b.RestorePoint(restored.Extracted)
 	h.Position, h.Revision, h.Time = point.Position.Seq, point.Revision, point.Time
+	if b.used > 0 {
+		h.Series = b.Name
+	}
 	return err
 }

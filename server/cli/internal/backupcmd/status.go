@@ -84,6 +84,13 @@ func printStatus(w io.Writer, st backups.Status) {
 	if st.HistoryBytes > 0 {
 		cmdline.Field(w, "history", "%s is kept only for the backups, outside of the quota", units.Bytes(st.HistoryBytes))
 	}
+	for _, e := range st.Earlier {
+		if e.Kept == "" {
+			cmdline.Field(w, "earlier", "%s, which expires like the current series", e.Series)
+		} else {
+			cmdline.Field(w, "earlier", "%s, which is not pruned: %s", e.Series, e.Kept)
+		}
+	}
 	if st.Work != nil {
 		cmdline.Field(w, "activity", "%s: %d %%", st.Work.What, st.Work.Percent)
 	}

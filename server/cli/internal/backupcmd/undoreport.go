@@ -167,7 +167,8 @@ func (u *undoRun) printHowToRevert(w io.Writer) {
 		return
 	}
 	var args []string
-	if u.source.Name == u.status.Series { // the revision means nothing in the series of another cluster
+	if u.source.periods[0].name == u.status.Series { // the revision means nothing in the series of another cluster
+		u.source.use(0)
 		args = u.source.Arguments()
 	}
 	cmdline.Printf(w, "To undo this undo: %s\n", undoCommandLine(u.options, u.report.Before, args))

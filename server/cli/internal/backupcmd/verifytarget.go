@@ -21,13 +21,21 @@ func (v *verification) checkTarget(ctx context.Context, b *Source) error {
 	if err := b.Open(ctx, nil); err != nil {
 		return err
 	}
-	if err := v.checkFiles(ctx, b); err != nil {
-		return err
+	for i := range slices.Backward(b.periods) { // the current series comes last
+		b.use(i)
+		if err := v.checkFiles(ctx, b); err != nil {
+			return err
+		}
+		for _, f := range b.Series.Missing {
+			v.failed("%s is missing", f.Name)
+		}
+		for _, h := range b.Series.Catalog.Holds {
+			if err := b.Series.CheckMoment(h.Moment()); err != nil {
+				v.failed("the hold %s can't be restored: %v", h.Name, err)
+			}
+		}
 	}
 	v.Series, v.Windows = b.Name, b.Series.Windows()
-	for _, f := range b.Series.Missing {
-		v.failed("%s is missing", f.Name)
-	}
 	if len(v.Windows) == 0 {
 		v.failed("nothing can be restored: there is no intact full backup")
 		return nil
@@ -35,11 +43,6 @@ func (v *verification) checkTarget(ctx context.Context, b *Source) error {
 	for _, g := range archive.Gaps(v.Windows) {
 		v.failed("the backups have a gap: no moment between %s (revision %d) and %s (revision %d) can be restored",
 			cmdline.LocalTime(g.After.Time), g.After.Revision, cmdline.LocalTime(g.Before.Time), g.Before.Revision)
-	}
-	for _, h := range b.Series.Catalog.Holds {
-		if err := b.Series.CheckMoment(h.Moment()); err != nil {
-			v.failed("the hold %s can't be restored: %v", h.Name, err)
-		}
 	}
 	restored, err := b.Verify(ctx, archive.Moment{})
 	switch {
@@ -84,7 +87,11 @@ func (v *verification) checkFiles(ctx context.Context, b *Source) error {
 			intact++
 		}
 	}
-	v.passed("%s with the right checksum", units.Count(intact, "file"))
+	if b.used > 0 {
+		v.passed("%s of the earlier series %s with the right checksum", units.Count(intact, "file"), b.Name)
+	} else {
+		v.passed("%s with the right checksum", units.Count(intact, "file"))
+	}
 	b.Series = b.Series.Usable()
 	return nil
 }

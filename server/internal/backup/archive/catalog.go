@@ -51,6 +51,8 @@ type Hold struct {
 	Position uint64    `json:"position"` // see Moment.Seq
 	Revision int64     `json:"revision"`
 	Time     time.Time `json:"time"`
+	// Series is set if the restore point is in an earlier series than the cluster's. It is empty in a catalog.
+	Series string `json:"series,omitempty"`
 }
 
 // Moment returns a [Moment] that selects h's restore point.

@@ -80,6 +80,14 @@ func (k Keep) Covers(other Keep) bool {
 	return k.Window >= other.Window
 }
 
+// longest returns the longest period of the policy.
+func (k Keep) longest() time.Duration {
+	if n := len(k.periods); n > 0 {
+		return k.periods[n-1].length()
+	}
+	return k.Window
+}
+
 // String describes the policy in words.
 func (k Keep) String() string {
 	text := "every moment for " + units.DurationInWords(k.Window)
@@ -104,12 +112,18 @@ func (s *Series) Expired(k Keep, verified string) []File {
 	if newest < 0 {
 		return nil
 	}
-	now := s.Fulls[newest].Time
-	start := now.Add(-max(k.Window, 1))
-	base := baseOfWindow(s.Fulls[:newest+1], start)
-	seq := s.Fulls[base].To.Seq
+	return s.expiredAt(k, newest, s.Fulls[newest].Time)
+}
 
-	var expired []File
+// expiredAt returns the files that have expired by now. It keeps s.Fulls[newest] and all later files.
+func (s *Series) expiredAt(k Keep, newest int, now time.Time) []File {
+	base := baseOfWindow(s.Fulls[:newest+1], now.Add(-max(k.Window, 1)))
+	return s.expiredBefore(k, base, s.Fulls[base].To.Seq, now)
+}
+
+// expiredBefore returns the files that have expired by now, among s.Fulls[:base] and the changes before position seq.
+func (s *Series) expiredBefore(k Keep, base int, seq uint64, now time.Time) (expired []File) {
+	start := now.Add(-max(k.Window, 1))
 	for _, f := range s.Changes {
 		if f.To.Seq < seq && f.Time.Before(start) {
 			expired = append(expired, f)
@@ -150,6 +164,11 @@ func (s *Series) Redundant() map[string]bool {
 // Unwanted is like [Series.Expired], but excludes files needed by named restore points (holds), and files listed by
 // [Series.Redundant]. The result may name files that are already missing.
 func (s *Series) Unwanted(k Keep, verified string, holds []Hold) []File {
+	return s.unheld(holds, func(s *Series) []File { return s.Expired(k, verified) })
+}
+
+// unheld calls expired with the files of s that are not redundant, and returns those of the result that no hold needs.
+func (s *Series) unheld(holds []Hold, expired func(*Series) []File) []File {
 	redundant, held := s.Redundant(), map[string]bool{}
 	s = s.withMissing().Without(func(name string) bool { return redundant[name] })
 	// Keep the files that each named restore point needs. Plan both with and without the damaged files, since they may
@@ -172,7 +191,7 @@ func (s *Series) Unwanted(k Keep, verified string, holds []Hold) []File {
 			}
 		}
 	}
-	return slices.DeleteFunc(s.Expired(k, verified), func(f File) bool { return held[f.Name] })
+	return slices.DeleteFunc(expired(s), func(f File) bool { return held[f.Name] })
 }
 
 // MarkOnlyFull sets State.OnlyFull on the full backups whose journal sequence number is below seq. The flag tells
@@ -199,6 +218,9 @@ func (s *Series) CheckMoment(at Moment) error {
 func baseOfWindow(fulls []File, start time.Time) int {
 	now := fulls[len(fulls)-1].Time
 	base := slices.IndexFunc(fulls, func(f File) bool { return f.Time.After(start) && !f.Time.After(now) })
+	if base < 0 { // the series has ended before start
+		return len(fulls) - 1
+	}
 	for i, f := range slices.Backward(fulls[:base]) {
 		if !f.Health.Bad() {
 			base = i

@@ -48,16 +48,20 @@ func (s *Series) isEmpty() bool { return len(s.Fulls)+len(s.Changes)+len(s.Missi
 // ID returns the name under which other series refer to s, even if its folder was renamed.
 func (s *Series) ID() string { return cmp.Or(s.Origin, &Origin{Series: s.Name}).Series }
 
-// End is the last journal position and the latest time in the files of a series. An idle cluster advances only Time.
+// End is the last journal position, revision and time in the files of a series. An idle cluster advances only Time.
 type End struct {
-	Seq  uint64    `json:"seq"`
-	Time time.Time `json:"time"`
+	Seq      uint64    `json:"seq"`
+	Revision int64     `json:"revision"`
+	Time     time.Time `json:"time"`
 }
 
-// end returns the newest position and the latest time for which s has a file.
-func (s *Series) end() (e End) {
+// reaches reports whether other is not beyond e.
+func (e End) reaches(other End) bool { return other.Seq <= e.Seq && !other.Time.After(e.Time) }
+
+// End returns the newest position and the latest time for which s has a file.
+func (s *Series) End() (e End) {
 	for f := range s.All {
-		if e.Seq = max(e.Seq, f.To.Seq); f.Time.After(e.Time) {
+		if e.Seq, e.Revision = max(e.Seq, f.To.Seq), max(e.Revision, f.Revision); f.Time.After(e.Time) {
 			e.Time = f.Time
 		}
 	}
@@ -77,13 +81,13 @@ func (l Lineage) Names() string {
 // history forks: if two series have no descendant, or if a series has continued after it was replaced.
 func (l Lineage) Newest() (*Series, error) {
 	last := slices.DeleteFunc(slices.Clone(l), func(s *Series) bool {
-		now := s.end()
+		now := s.End()
 		return slices.ContainsFunc(l, func(o *Series) bool {
 			if o.Origin == nil {
 				return false
 			}
 			then, replaced := o.Origin.Ancestors[s.ID()]
-			return replaced && now.Seq <= then.Seq && !now.Time.After(then.Time)
+			return replaced && then.reaches(now)
 		})
 	})
 	if len(last) == 1 {
@@ -105,7 +109,7 @@ func (l Lineage) Ancestors(parents ...string) map[string]End {
 		}
 	}
 	for _, s := range replaced {
-		all[s.ID()] = s.end()
+		all[s.ID()] = s.End()
 	}
 	return all
 }

@@ -28,6 +28,11 @@ type Origin struct {
 	// Ancestors has the series that this one replaces: the one that it was restored from, and that one's ancestors.
 	// Each has the end that it had when it was replaced.
 	Ancestors map[string]End `json:"ancestors,omitempty"`
+	// Parent is the series whose data this one continues, and Cause says how. A cluster that began empty has none.
+	Parent string    `json:"parent,omitempty"`
+	Cause  Cause     `json:"cause,omitempty"`
+	Began  time.Time `json:"began,omitzero"`
+	Keep   string    `json:"keep,omitempty"` // the cluster's retention policy; see ParseKeep
 
 	// Quiet is the longest time between two files while the cluster runs and has changes, and IdleQuiet while it has none.
 	Quiet     time.Duration `json:"quiet_ns"`

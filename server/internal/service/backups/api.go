@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"slices"
 	"time"
 
 	"github.com/musterhq/muster/server/internal/backup/archive"
@@ -49,7 +50,8 @@ type Status struct {
 	LastFull *Full          `json:"last_full,omitempty"` // the newest verified full backup
 	NextFull time.Time      `json:"next_full,omitzero"`
 	Shipped  *archive.Point `json:"shipped,omitempty"` // the newest state on the target
-	Holds    []archive.Hold `json:"holds,omitempty"`
+	Holds    []archive.Hold `json:"holds,omitempty"`   // also those in earlier series
+	Earlier  []Earlier      `json:"earlier,omitempty"` // the newest first
 	// IdleUntil is set if an idle cluster has skipped uploads. The store has not changed between the last uploaded
 	// backup file and this time, although no file on the backup target says so yet.
 	IdleUntil    time.Time `json:"idle_until,omitzero"`
@@ -60,6 +62,20 @@ type Status struct {
 	Work      *Work `json:"work,omitempty"`      // nil: no long task is running
 	NowJob    Job   `json:"now_job,omitzero"`    // see Client.Now
 	VerifyJob Job   `json:"verify_job,omitzero"` // see Client.Verify
+}
+
+// CurrentHolds returns the holds in the current series.
+func (st Status) CurrentHolds() []archive.Hold {
+	return slices.DeleteFunc(slices.Clone(st.Holds), func(h archive.Hold) bool { return h.Series != "" })
+}
+
+// Earlier is a series from before a recovery or a restore, which the cluster's series continues.
+type Earlier struct {
+	Series    string         `json:"series"`
+	End       archive.End    `json:"end,omitzero"`
+	Kept      string         `json:"kept,omitempty"` // why the cluster doesn't prune the series
+	Holds     []archive.Hold `json:"holds,omitempty"`
+	LostHolds []string       `json:"lost_holds,omitempty"` // names of the holds that the target can't restore
 }
 
 // Problem is a fault of the backups that needs an operator's attention. `muster why` reports it under the same Code.

@@ -63,8 +63,8 @@ func (m *maintainer) storeCatalog(ctx context.Context) error {
 	return c.exclusive.do(ctx, func() error {
 		// An unchanged catalog (list of backup files) is normally not uploaded again. Force the upload if the newest
 		// catalog on the target is not the one that this member wrote last. That happens if this member's catalog was
-		// deleted, or if the previous uploading member wrote one after it.
-		if ids := m.files.Catalogs; m.rewriteCatalog || len(ids) == 0 || ids[0].Writer != c.writer || ids[0].Generation < c.newest {
+		// deleted, or if the previous uploading member or a recovered copy of the cluster wrote one after it.
+		if ids := m.files.Catalogs; m.rewriteCatalog || len(ids) == 0 || ids[0].Writer != c.writer || ids[0].Generation != c.newest {
 			c.stored, m.rewriteCatalog = archive.Catalog{}, false
 			for _, id := range ids {
 				c.newest = max(c.newest, id.Generation)

@@ -19,7 +19,11 @@ import (
 )
 
 // Client calls the routes under /v1/backup of any member.
-type Client struct{ Admin *admin.Client }
+type Client struct {
+	Admin *admin.Client
+	// Series makes List and Target read one of Status.Earlier. If it is empty, they read the current series.
+	Series string
+}
 
 // Status returns the state of the backups.
 func (c Client) Status(ctx context.Context) (Status, error) {
@@ -92,21 +96,21 @@ type requested struct {
 
 // List describes the cluster's backup files. See [Client.Target] for the meaning of timeout.
 func (c Client) List(ctx context.Context, timeout time.Duration) (Listing, error) {
-	r := remote{c.Admin, timeout}
-	l, err := getWithin[Listing](ctx, r, "/v1/backup/list", nil)
+	r := remote{c.Admin, c.Series, timeout}
+	l, err := getWithin[Listing](ctx, r, "/v1/backup/list", url.Values{})
 	switch {
 	case err == nil || isRefusal(err):
 		return l, err
 	case errors.Is(err, context.DeadlineExceeded):
 		return r.listInPages(ctx)
 	}
-	return getRetrying[Listing](ctx, r, "/v1/backup/list", nil)
+	return getRetrying[Listing](ctx, r, "/v1/backup/list", url.Values{})
 }
 
 // listInPages is like [Client.List], but sends a request for each page of the listing. Backups that have no catalog
 // (index) yet may have too many files to list in one request.
 func (r remote) listInPages(ctx context.Context) (Listing, error) {
-	st, err := getRetrying[Status](ctx, r, "/v1/backup", nil)
+	st, err := getRetrying[Status](ctx, r, "/v1/backup", url.Values{})
 	if err != nil {
 		return Listing{}, err
 	}
@@ -114,11 +118,13 @@ func (r remote) listInPages(ctx context.Context) (Listing, error) {
 	if err != nil {
 		return Listing{}, err
 	}
-	series.Catalog.Holds = st.Holds
+	if r.series == "" {
+		series.Catalog.Holds = st.CurrentHolds()
+	}
 	l := NewListing(st.Settings.Location, series, func(string) bool { return false })
-	l.Series = st.Series
+	l.Series = cmp.Or(r.series, st.Series)
 	for i, f := range l.Fulls {
-		l.Fulls[i].Name = st.Series + "/" + f.Name
+		l.Fulls[i].Name = l.Series + "/" + f.Name
 	}
 	return l, nil
 }
@@ -126,7 +132,9 @@ func (r remote) listInPages(ctx context.Context) (Listing, error) {
 // Target returns a read-only view of the cluster's backup folder, served by the uploading member. The timeout applies
 // to each request. If a request fails because a member is gone, it is retried for up to one more timeout period, while
 // the cluster chooses a new uploader.
-func (c Client) Target(timeout time.Duration) target.Target { return remote{c.Admin, timeout} }
+func (c Client) Target(timeout time.Duration) target.Target {
+	return remote{c.Admin, c.Series, timeout}
+}
 
 // chunk is a part of a backup file.
 type chunk struct {
@@ -138,6 +146,7 @@ type chunk struct {
 // remote implements [target.Target] with requests to a member.
 type remote struct {
 	admin   *admin.Client
+	series  string
 	timeout time.Duration
 }
 
@@ -189,6 +198,9 @@ func readFailure(err error) error {
 func getWithin[Response any](ctx context.Context, r remote, path string, query url.Values) (Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
+	if r.series != "" {
+		query.Set("series", r.series)
+	}
 	return admin.Get[Response](ctx, r.admin, path+"?"+query.Encode())
 }
 

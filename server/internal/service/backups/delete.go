@@ -61,9 +61,9 @@ const deleteBatch = 8 * parallelFiles
 
 // deleteDue deletes the backup files that are due. A refused deletion is retried later, and is not an error, because a
 // bucket may lock recent objects.
-func (m *maintainer) deleteDue(ctx context.Context, mayExpire bool) (err error) {
+func (m *maintainer) deleteDue(ctx context.Context, due []deletion) (err error) {
 	refused, deleted := map[string]backoff{}, map[string]bool{}
-	due := slices.DeleteFunc(m.dueDeletions(mayExpire), func(d deletion) bool {
+	due = slices.DeleteFunc(due, func(d deletion) bool {
 		retry, ok := m.refused[d.name]
 		if ok {
 			refused[d.name] = retry
@@ -142,7 +142,7 @@ func (m *maintainer) deleteFiles(ctx context.Context, files []deletion) ([]error
 		if err := m.readIndex(ctx); err != nil {
 			return err
 		}
-		if st := m.current(); st.Epoch != m.epoch || !slices.EqualFunc(st.Holds, m.holds, sameHold) {
+		if st := m.current(); st.Epoch != m.epoch || !slices.EqualFunc(st.allHolds(), m.holds, sameHold) {
 			return errReplaced
 		}
 		return m.forEach(ctx, len(files), false, func(ctx context.Context, i int) error {

@@ -20,7 +20,7 @@ const leftoverAge = 10 * time.Minute
 // newest verified full backup is intact, so a failed backup never causes a deletion.
 func (m *maintainer) markExpired(ctx context.Context) (current bool, err error) {
 	st := m.current()
-	m.holds = st.Holds
+	m.holds = st.allHolds()
 	isVerified := func(f archive.File) bool { return f.Name == st.Verified.Name && f.Health == archive.Intact }
 	if st.Verified == nil || !slices.ContainsFunc(m.files.Fulls, isVerified) {
 		return false, nil

@@ -43,8 +43,8 @@ func (s *backups) serveHold(ctx context.Context, r *http.Request) (any, error) {
 	if err := CheckHoldName(h.Name); err != nil {
 		return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
 	}
-	if h.Position == 0 && (h.Revision != 0 || !h.Time.IsZero()) {
-		return nil, fmt.Errorf("%w: revision and time only describe a hold; its position selects the state", muster.ErrConfig)
+	if h.Position == 0 && (h.Revision != 0 || !h.Time.IsZero() || h.Series != "") {
+		return nil, fmt.Errorf("%w: revision, time and series only describe a hold; its position selects the state", muster.ErrConfig)
 	}
 	if err := s.readIndex(ctx); err != nil {
 		return nil, err
@@ -60,18 +60,26 @@ func (s *backups) serveHold(ctx context.Context, r *http.Request) (any, error) {
 	return ask[Held](ctx, s, s.current().Uploader, request{Hold: &h})
 }
 
-// hold adds the named restore point h to the replicated backup state and to the catalog, if its backup files exist.
-func (s *backups) hold(ctx context.Context, h archive.Hold) (Held, error) {
-	var u *uploader
-	s.Changes.Await(ctx, wait.NoTimeout, func() bool { // the uploader may be restarting
+// awaitUploader returns this member's uploader once it has opened the target. The uploader may be restarting.
+func (s *backups) awaitUploader(ctx context.Context) (u *uploader) {
+	s.Changes.Await(ctx, wait.NoTimeout, func() bool {
 		st := s.current()
 		u = s.openUploader(st)
 		return u != nil || st.hasFailed(taskOpen)
 	})
+	return u
+}
+
+// hold adds the named restore point h to the replicated backup state and to the catalog, if its backup files exist.
+func (s *backups) hold(ctx context.Context, h archive.Hold) (Held, error) {
+	u := s.awaitUploader(ctx)
 	if u == nil {
 		return Held{}, refusal("nothing is held, because the target is not open: see `muster backup status`")
 	}
 	held := Held{Done: fmt.Sprintf("revision %d is held as %s", h.Revision, h.Name), Hold: h}
+	if h.Series != "" {
+		return held, u.holdEarlier(ctx, h)
+	}
 	err := u.catalog.exclusive.do(ctx, func() error {
 		series, err := archive.ReadSeriesWith(ctx, u.target, u.series, u.catalog.current())
 		if err == nil {
@@ -97,17 +105,28 @@ func (s *backups) hold(ctx context.Context, h archive.Hold) (Held, error) {
 }
 
 func (r *backupRecord) addHold(h archive.Hold) error {
-	switch i := slices.IndexFunc(r.Holds, func(other archive.Hold) bool { return other.Name == h.Name }); {
-	case i >= 0 && !sameHold(r.Holds[i], h):
+	err := r.checkNewHold(h)
+	if err == nil {
+		r.Holds = mergeHolds("", r.Holds, []archive.Hold{h})
+	}
+	return err
+}
+
+// checkNewHold returns an error if the name of h holds another restore point, or if there are too many holds.
+func (r *backupRecord) checkNewHold(h archive.Hold) error {
+	switch other, found := r.findHold(h.Name); {
+	case found && (!sameHold(other, h) || other.Series != h.Series):
 		return fmt.Errorf("%s already holds revision %d: choose another name, or run `muster backup release %[1]s`",
-			h.Name, r.Holds[i].Revision)
-	case i >= 0:
-	case len(r.Holds) >= maxHolds:
+			h.Name, other.Revision)
+	case !found && len(r.allHolds()) >= maxHolds:
 		return fmt.Errorf("there are %d holds, which is the limit: run `muster backup release NAME`", maxHolds)
-	default:
-		r.Holds = append(r.Holds, h)
 	}
 	return nil
+}
+
+// findHold returns the named hold of the newest series that has one.
+func (r *backupRecord) findHold(name string) (archive.Hold, bool) {
+	return (&archive.Series{Catalog: archive.Catalog{Holds: r.allHolds()}}).Hold(name)
 }
 
 // checkHolds sets r.LostHolds to the holds (named restore points) that can no longer be restored from s. The earlier
@@ -140,6 +159,9 @@ func (s *backups) serveRelease(ctx context.Context, r *http.Request) (any, error
 	}
 	found := false
 	err := s.updateWhileOn(ctx, func(e *edit) { found = e.release(h.Name) })
+	if st := s.current(); err == nil && !found && len(st.Earlier) > 0 {
+		found, err = ask[bool](ctx, s, st.Uploader, request{Release: h.Name})
+	}
 	if err == nil && !found {
 		err = refusal(fmt.Sprintf("there is no hold %q; `muster backup list` shows the holds", h.Name))
 	}

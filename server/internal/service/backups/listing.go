@@ -3,6 +3,7 @@ package backups
 import (
 	"cmp"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -113,28 +114,37 @@ type Preview struct {
 	Listed []Listed `json:"full_backups"`
 }
 
-// NewPreview predicts how new settings would affect the backups in s, given the current status st.
-func NewPreview(s *archive.Series, st Status, next Settings) (Preview, error) {
+// NewPreview predicts how new settings would affect the backups in s, given the current status st. earlier has the
+// series that s continues. The names of files must be relative to their series.
+func NewPreview(s *archive.Series, earlier []archive.Earlier, st Status, next Settings) (Preview, error) {
 	p := Preview{Listed: []Listed{}}
 	before, err := st.Settings.parse()
 	after, nextErr := next.parse()
 	if err = cmp.Or(err, nextErr); err != nil || st.LastFull == nil {
 		return p, err
 	}
-	verified := path.Join(s.Name, strings.TrimPrefix(st.LastFull.Name, st.Series+"/"))
-	anyway := namesOf(s.Unwanted(before.keep, verified, st.Holds))
-	for _, f := range s.Unwanted(after.keep, verified, st.Holds) {
-		if f.Health == archive.Missing || anyway[f.Name] && after.grace >= before.grace {
-			continue
-		}
-		left := graceLeft(f, s.Catalog.Uptime, after.grace)
-		p.add(f, left)
-		if f.Full {
-			p.Listed = append(p.Listed, Listed{
-				Name: path.Join(st.Series, strings.TrimPrefix(f.Name, s.Name+"/")),
-				Time: f.Time, Revision: f.Revision, Bytes: f.Size, Expired: true, GraceLeft: left,
-			})
+	add := func(series string, unwanted func(archive.Keep) []archive.File) {
+		anyway := namesOf(unwanted(before.keep))
+		for _, f := range unwanted(after.keep) {
+			if f.Health == archive.Missing || anyway[f.Name] && after.grace >= before.grace {
+				continue
+			}
+			left := graceLeft(f, s.Catalog.Uptime, after.grace)
+			p.add(f, left)
+			if f.Full {
+				p.Listed = append(p.Listed, Listed{
+					Name: path.Join(series, f.Name), Time: f.Time, Revision: f.Revision, Bytes: f.Size,
+					Expired: true, GraceLeft: left,
+				})
+			}
 		}
 	}
+	for _, e := range slices.Backward(earlier) {
+		if e.Foreign == "" {
+			add(e.Name, func(k archive.Keep) []archive.File { return e.Unwanted(k, st.LastFull.Time, e.Catalog.Holds) })
+		}
+	}
+	verified := strings.TrimPrefix(st.LastFull.Name, st.Series+"/")
+	add(st.Series, func(k archive.Keep) []archive.File { return s.Unwanted(k, verified, st.CurrentHolds()) })
 	return p, nil
 }

@@ -54,7 +54,7 @@ func (u *uploader) maintain(ctx context.Context) {
 // clock jumped. A jump must be recorded in the catalog, and can make new file names sort before known ones.
 func (st *state) affectsFilesSince(last *state) bool {
 	return st.Verified != nil && (last.Verified == nil || st.Verified.Name != last.Verified.Name) ||
-		!slices.EqualFunc(st.Holds, last.Holds, sameHold) || len(st.openDamage()) < len(last.openDamage()) ||
+		!slices.EqualFunc(st.allHolds(), last.allHolds(), sameHold) || len(st.openDamage()) < len(last.openDamage()) ||
 		!st.Jumps.Equal(last.Jumps) || st.Shipped != nil && last.Shipped != nil && st.Shipped.Time.Before(last.Shipped.Time)
 }
 
@@ -71,8 +71,9 @@ func (m *maintainer) pass(ctx context.Context) {
 	// Store the catalog first, so that readers know which files will be deleted. Delete them even if that fails,
 	// because the target may be full.
 	m.updateCatalog(ctx)
+	earlier := m.expireEarlier(ctx, mayExpire)
 	_ = m.step(ctx, taskExpire, func(ctx context.Context) error {
-		return cmp.Or(m.deleteDue(ctx, mayExpire), expireErr)
+		return cmp.Or(m.deleteDue(ctx, append(m.dueDeletions(mayExpire), earlier...)), expireErr)
 	})
 	m.updateCatalog(ctx)
 }

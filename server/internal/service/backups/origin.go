@@ -32,7 +32,14 @@ func (u *uploader) writeOrigin(ctx context.Context, current bool) error {
 		o.IdleQuiet += idleInterval(st.policy.maxLoss)
 	}
 	if stored != nil && reflect.DeepEqual(*stored, o) {
+		// A new retention must also take effect on a full target. If the write fails, the next pass repeats it.
+		if o.Keep = st.policy.Keep; o.Keep != stored.Keep {
+			_ = archive.WriteOrigin(ctx, u.target, o)
+		}
 		return nil
+	}
+	if o.Keep = st.policy.Keep; o.Began.IsZero() {
+		o.Parent, o.Cause, o.Began = st.Parent, st.Cause, u.Clock.Now().UTC()
 	}
 	var order *archive.Order
 	if stored == nil {

@@ -39,8 +39,9 @@ type backupRecord struct {
 	Series string `json:"series"`
 	Owner  string `json:"owner"` // ID and generation of the cluster that began the series
 	// Parent names the series that Series continues: the one that the cluster was restored from, or that it wrote before
-	// it recovered from a lost quorum or was copied. Release 0.6.0 drops this field.
-	Parent string `json:"parent,omitempty"`
+	// it recovered from a lost quorum or was copied. Cause says which. Release 0.6.0 drops both fields.
+	Parent string        `json:"parent,omitempty"`
+	Cause  archive.Cause `json:"cause,omitempty"`
 
 	Uploader cluster.NodeID `json:"uploader"`
 	Epoch    uint64         `json:"epoch"` // increases with each change of the uploader, settings or series
@@ -90,6 +91,9 @@ type progress struct {
 
 	Holds     []archive.Hold `json:"holds,omitempty"`
 	LostHolds []string       `json:"lost_holds,omitempty"` // names of the holds that the target can't restore
+	// Earlier lists the series on the target that this one continues, the newest first; see earlier.go. Release 0.6.0
+	// drops the field, and the uploader finds them again.
+	Earlier []Earlier `json:"earlier,omitempty"`
 	// Uptime is the total time for which backups have run. Its copy in archive.Catalog is updated less often.
 	Uptime time.Duration `json:"uptime_ns,omitempty"`
 
@@ -164,16 +168,21 @@ func (r *backupRecord) startSeries(name string, st *cluster.Status, now time.Tim
 	if len(r.Markers) > 0 {
 		next.Used = append([]string{r.Settings.address()}, r.Used[:min(len(r.Used), maxUsed-1)]...)
 	}
+	cause := archive.Copied
 	switch {
 	case name == r.Series: // the new target may have the same files, now or later, so everything that protects them stays
 		next.Holds, next.Disks, next.Writers, next.Jumps = r.Holds, r.Disks, r.Writers, r.Jumps
+		next.Earlier = r.Earlier
 	case r.Owner != ownerOf(st):
-		next.Previous = cmp.Or(r.Previous, r.Series)
+		cause, next.Previous, next.Earlier = archive.Recovered, cmp.Or(r.Previous, r.Series), r.Earlier
+		if r.Series != "" && r.Previous == "" { // its catalog may lack the newest hold
+			next.Earlier = append([]Earlier{{Series: r.Series, Holds: mergeHolds(r.Series, r.Holds, nil)}}, r.Earlier...)
+		}
 	default: // a copy of the cluster
 		next = progress{}
 	}
-	if name != r.Series && r.Previous == "" { // a series has no backups until Previous is cleared
-		r.Parent = cmp.Or(r.Series, r.Parent)
+	if name != r.Series && r.Series != "" && r.Previous == "" { // a series has no backups until Previous is cleared
+		r.Parent, r.Cause = r.Series, cause
 	}
 	r.Series, r.Owner, r.Since, r.progress = name, ownerOf(st), now, next
 	r.Epoch++

@@ -23,18 +23,21 @@ import (
 // request is a backup request between members. One field is set; its comment names the type of the response. File names
 // are relative to the cluster's backup folder.
 type request struct {
-	Probe *probeRequest `json:"probe,omitempty"` // probeResponse
-	Work  bool          `json:"work,omitempty"`  // *Work
-	Ready bool          `json:"ready,omitempty"` // readiness; set Work too, to which release 0.6.0 responds
-	Flush bool          `json:"flush,omitempty"` // null
-	Disk  bool          `json:"disk,omitempty"`  // diskID
-	Hold  *archive.Hold `json:"hold,omitempty"`  // Held
-	List  bool          `json:"list,omitempty"`  // Listing
-	Files *filesRequest `json:"files,omitempty"` // target.Page
-	File  *fileRequest  `json:"file,omitempty"`  // chunk
+	Probe   *probeRequest `json:"probe,omitempty"`   // probeResponse
+	Work    bool          `json:"work,omitempty"`    // *Work
+	Ready   bool          `json:"ready,omitempty"`   // readiness; set Work too, to which release 0.6.0 responds
+	Flush   bool          `json:"flush,omitempty"`   // null
+	Disk    bool          `json:"disk,omitempty"`    // diskID
+	Hold    *archive.Hold `json:"hold,omitempty"`    // Held
+	Release string        `json:"release,omitempty"` // bool; see releaseEarlier
+	List    bool          `json:"list,omitempty"`    // Listing
+	Files   *filesRequest `json:"files,omitempty"`   // target.Page
+	File    *fileRequest  `json:"file,omitempty"`    // chunk
 
 	Catalog bool `json:"catalog,omitempty"` // null; see storeLastCatalog
 
+	// Series may be set with List, Files and File. It selects an earlier series of the cluster.
+	Series string `json:"series,omitempty"`
 	// Outage may be set with List, Files and File. It asks for an [outage] response if the target is unavailable.
 	Outage bool `json:"outage,omitempty"`
 }
@@ -106,6 +109,8 @@ func (s *backups) respond(ctx context.Context, _ cluster.NodeID, encoded []byte)
 		resp = s.ownDisk()
 	case req.Hold != nil:
 		resp, err = s.hold(ctx, *req.Hold)
+	case req.Release != "":
+		resp, err = s.releaseEarlier(ctx, req.Release)
 	case req.List, req.Files != nil, req.File != nil:
 		resp, err = s.readTarget(ctx, req)
 	default:
@@ -126,19 +131,32 @@ func (s *backups) readTarget(ctx context.Context, req request) (_ any, err error
 	var t target.Target
 	var latest archive.Catalog
 	st := s.current()
+	name := cmp.Or(req.Series, st.Series)
+	if req.Series != "" && st.findEarlier(name) == nil {
+		return nil, fmt.Errorf("%q is not an earlier series of this cluster", name)
+	}
 	if u := s.openUploader(st); u != nil {
 		t, latest = u.target, u.catalog.current()
 	} else {
-		if t, err = s.openTarget(ctx, st.Settings.Config, target.Options{Folder: st.Series}); err != nil {
+		if t, err = s.openTarget(ctx, st.Settings.Config, target.Options{Folder: name}); err != nil {
 			return nil, err
 		}
 		defer t.Close()
 	}
 	switch {
 	case req.File != nil:
-		return readChunk(ctx, t, path.Join(st.Series, req.File.Name), req.File.Offset)
+		return readChunk(ctx, t, path.Join(name, req.File.Name), req.File.Offset)
 	case req.Files != nil:
-		return readPage(ctx, t, st.Series, req.Files)
+		return readPage(ctx, t, name, req.Files)
+	case req.Series != "":
+		series, err := archive.ReadSeries(ctx, t, name)
+		if err != nil {
+			return nil, err
+		}
+		if latest.Exists() && st.findEarlier(name).Kept == "" {
+			series.Catalog.Uptime = latest.Uptime // see markEarlier
+		}
+		return NewListing(t.String(), series, st.isDamaged), nil
 	}
 	series, err := archive.ReadSeriesWith(ctx, t, st.Series, latest)
 	if err != nil {
@@ -176,8 +194,8 @@ func readChunk(ctx context.Context, t target.Target, name string, offset int64) 
 }
 
 // askReader forwards a client's request to read backups to the member that uploads them, because other members may not
-// see the same directory. ctx is the HTTP request's context, so the client sets the timeout.
-func (s *backups) askReader(ctx context.Context, name string, req request) (any, error) {
+// see the same directory. It uses the context of r, so the client sets the timeout.
+func (s *backups) askReader(r *http.Request, name string, req request) (any, error) {
 	st := s.current()
 	switch {
 	case name != "" && !fs.ValidPath(name) || strings.Contains(name, `\`):
@@ -185,14 +203,14 @@ func (s *backups) askReader(ctx context.Context, name string, req request) (any,
 	case st.Series == "":
 		return nil, errOff
 	}
-	req.Outage = true
+	req.Outage, req.Series = true, r.URL.Query().Get("series")
 	reader := st.Uploader
 	// Reads normally go to the member that uploads the backups. Read locally if there is no uploader, or if the cluster
 	// can't commit and so couldn't replace an uploader that is down.
 	if reader == 0 || s.writesRefused() || s.readOnly() && isShared(st.Markers) {
 		reader = s.Node.Glance().Self
 	}
-	resp, err := ask[json.RawMessage](ctx, s, reader, req)
+	resp, err := ask[json.RawMessage](r.Context(), s, reader, req)
 	if o := (outage{}); err == nil && len(resp) < chunkBytes && json.Unmarshal(resp, &o) == nil && o.Text != "" {
 		return nil, errors.New(o.Text) // not a refusal, so clients try again
 	}
@@ -207,7 +225,7 @@ func (s *backups) serveFiles(_ context.Context, r *http.Request) (any, error) {
 		return nil, fmt.Errorf("%w: the limit must be a number of files", muster.ErrConfig)
 	}
 	req.Limit = int(limit)
-	return s.askReader(r.Context(), req.Folder, request{Files: &req})
+	return s.askReader(r, req.Folder, request{Files: &req})
 }
 
 func (s *backups) serveFile(_ context.Context, r *http.Request) (any, error) {
@@ -218,10 +236,10 @@ func (s *backups) serveFile(_ context.Context, r *http.Request) (any, error) {
 		return nil, fmt.Errorf("%w: the offset must be a number of bytes", muster.ErrConfig)
 	}
 	req.Offset = int64(offset)
-	return s.askReader(r.Context(), req.Name, request{File: &req})
+	return s.askReader(r, req.Name, request{File: &req})
 }
 
 // serveList handles a request to list the backups, normally by asking the member that uploads them.
 func (s *backups) serveList(_ context.Context, r *http.Request) (any, error) {
-	return s.askReader(r.Context(), "", request{List: true})
+	return s.askReader(r, "", request{List: true})
 }

@@ -44,8 +44,11 @@ func (u *uploader) open(ctx context.Context) (err error) {
 	}
 	if err != nil {
 		u.target.Close()
+		return err
 	}
-	return err
+	// Commands must know the earlier series before the first backup. If this fails, the next maintenance pass says why.
+	_ = u.changeEarlier(ctx, func([]archive.Earlier) error { return nil })
+	return nil
 }
 
 // checkSeries checks the marker file of the backup series s, and verifies that this cluster wrote the series. If

@@ -27,8 +27,8 @@ func (s *backups) status(ctx context.Context) (Status, error) {
 	now := s.uploaderTime(st)
 	out := Status{
 		On: st.On, Settings: st.Settings, Configured: st.Configured, Series: st.Series, Problems: []Problem{},
-		PendingBytes: s.journal.State().Bytes, NowJob: st.NowJob, VerifyJob: st.VerifyJob, Holds: st.Holds,
-		Shipped: st.restorable(), HistoryBytes: s.Store.Journal().Held(),
+		PendingBytes: s.journal.State().Bytes, NowJob: st.NowJob, VerifyJob: st.VerifyJob, Holds: st.allHolds(),
+		Earlier: st.Earlier, Shipped: st.restorable(), HistoryBytes: s.Store.Journal().Held(),
 	}
 	out.Settings.Grace = st.Settings.withDefaults().Grace // the commands rely on it, even while backups are off
 	for _, r := range s.reasons(st, now) {
@@ -154,6 +154,11 @@ func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 	}
 	for _, name := range st.LostHolds {
 		reasons = append(reasons, diagnose.BackupHoldLost(name, st.Series))
+	}
+	for _, e := range st.Earlier {
+		for _, name := range e.LostHolds {
+			reasons = append(reasons, diagnose.BackupHoldLost(name, e.Series))
+		}
 	}
 	if open := st.openDamage(); len(open) > 0 {
 		text := open[0].Text

@@ -32,6 +32,8 @@ type uploader struct {
 	jobWork  activity    // of `muster backup verify`
 	updating mutex       // is locked during a change of the record
 	shipNow  atomic.Bool // see requestShipping
+
+	noEarlier atomic.Bool // the target is known to have no earlier series of this cluster
 }
 
 func newUploader(s *backups, st *state) *uploader {

@@ -171,7 +171,11 @@ func (m *maintainer) verifyOnRequest(ctx context.Context, st *state) {
 	}
 	if err == nil {
 		result, err = m.verifyNewest(ctx, st.Verified)
-		result = m.describeScrub() + " " + result
+	}
+	if err == nil {
+		var earlier string
+		earlier, err = m.verifyEarlier(ctx)
+		result = m.describeScrub() + earlier + " " + result
 	}
 	// This verification may have delayed a full backup until it is overdue. Wait for that backup before reporting the
 	// result, because `muster backup verify` fails while a backup is overdue.

@@ -1,0 +1,151 @@
+package archive
+
+import (
+	"context"
+	"math"
+	"path"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/server/internal/backup/target"
+)
+
+// Cause says why a series has replaced its parent.
+type Cause string
+
+// These are the values of [Cause].
+const (
+	Restored  Cause = ""         // a new cluster, which may run beside the original; also if the cause is unknown
+	Recovered Cause = "recovery" // the same cluster, after it has lost its quorum
+	Copied    Cause = "copy"     // one of two clusters that run on copies of the same disks
+)
+
+// Earlier is a series that a later one continues, directly or through others.
+type Earlier struct {
+	*Series
+	End End // when the series was replaced; if it has continued, the rest is another cluster's
+
+	// Foreign says why the later series' cluster must not change this series. It is empty if the cluster may.
+	Foreign string
+	// Restored is set if a restore lies between this series and the later one.
+	Restored bool
+	// Quiet is how long the series must stay unchanged before its cluster counts as stopped.
+	Quiet time.Duration
+
+	downtime time.Duration // from End until the series was replaced
+	keeps    []Keep        // the retention policies of the clusters that were restored from
+}
+
+// Earlier returns the series of l that s continues, the newest first. A folder that was renamed is not among them.
+func (l Lineage) Earlier(s *Series) (line []Earlier) {
+	var e Earlier // a series inherits the restrictions of the later ones
+	for child := s; child.Origin != nil && child.Origin.Parent != "" && len(line) < len(l); child = e.Series {
+		o := child.Origin
+		i := slices.IndexFunc(l, func(p *Series) bool { return p.Name == o.Parent && p.ID() == o.Parent })
+		if i < 0 {
+			break
+		}
+		e.Series, e.Restored = l[i], e.Restored || o.Cause == Restored
+		end, known := o.Ancestors[o.Parent]
+		if !known {
+			end = e.Series.End()
+		}
+		e.End, e.downtime, e.Quiet = end, max(o.Began.Sub(end.Time), 0), o.IdleQuiet
+		var keep Keep // the parent's; zero if release 0.6.0 wrote it
+		if p := e.Origin; p != nil {
+			keep, _ = ParseKeep(p.Keep)
+			e.Quiet = p.IdleQuiet
+		}
+		if len(e.Changes) == 0 { // an idle cluster that ships no changes reuses its full backup for that long
+			e.Quiet += keep.Window
+		}
+		if o.Cause == Restored {
+			e.keeps = append(slices.Clip(e.keeps), keep)
+		}
+		switch {
+		case e.Foreign != "":
+		case o.Cause == Copied:
+			e.Foreign = "another copy of this cluster may use it"
+		case !known || o.Cause == Restored && keep.Window == 0 || !e.Catalog.Exists() && !e.isEmpty():
+			e.Foreign = "its end, its retention or its holds are unknown"
+		case !end.reaches(e.Series.End()):
+			e.Foreign = "another cluster has written to it since"
+		case o.Cause == Restored && e.Origin.Doubt != "":
+			e.Foreign = "its cluster may still run: " + e.Origin.Doubt
+		case l.hasRival(child):
+			e.Foreign = "another series continues it too"
+		}
+		line = append(line, e)
+	}
+	return line
+}
+
+// hasRival reports whether another series has replaced the parent of s too. A recovered cluster is the parent's own
+// cluster, so only another recovery competes with it.
+func (l Lineage) hasRival(s *Series) bool {
+	own := s.Origin
+	return slices.ContainsFunc(l, func(other *Series) bool {
+		o := other.Origin
+		return o != nil && o.Series != own.Series && o.Parent == own.Parent && !other.isEmpty() &&
+			o.Ancestors[o.Parent].reaches(own.Ancestors[o.Parent]) && (own.Cause != Recovered || o.Cause == Recovered)
+	})
+}
+
+// Unwanted is like [Series.Unwanted]. now is the time of the newest verified full backup of the later series.
+//
+// The time until the series was replaced doesn't count. Its last state may have writes that the later series lacks, and
+// stays for the longest period. A restored cluster may be a test with a short retention, so a file must also have
+// expired by the policy of the original cluster.
+func (e Earlier) Unwanted(k Keep, now time.Time, holds []Hold) []File {
+	now = now.Add(-e.downtime)
+	return e.unheld(holds, func(s *Series) (files []File) {
+		keeps, votes := append(slices.Clip(e.keeps), k), map[string]int{}
+		for _, k := range keeps {
+			var expired []File
+			if now.Sub(e.End.Time) > k.longest() {
+				expired = s.expiredBefore(k, len(s.Fulls), math.MaxUint64, now)
+			} else if newest := s.lastIntactFull(); newest >= 0 {
+				expired = s.expiredAt(k, newest, now)
+			}
+			for _, f := range expired {
+				if votes[f.Name]++; votes[f.Name] == len(keeps) {
+					files = append(files, f)
+				}
+			}
+		}
+		return files
+	})
+}
+
+// lastIntactFull returns the index of the newest full backup that was read back without damage, or -1.
+func (s *Series) lastIntactFull() int {
+	for i, f := range slices.Backward(s.Fulls) {
+		if f.Health == Intact {
+			return i
+		}
+	}
+	return -1
+}
+
+// Remove deletes what is left of a series that has no backups. directory says whether t has real folders.
+func (s *Series) Remove(ctx context.Context, t target.Target, directory bool) error {
+	names, err := listSafeguards(ctx, t, s.Name)
+	if err != nil {
+		return err
+	}
+	for _, id := range s.Catalogs {
+		names = append(names, id.NameIn(s.Name))
+	}
+	// The origin and the marker come last, because the next attempt finds the series by them.
+	for _, name := range append(names, path.Join(s.Name, originName), path.Join(s.Name, markerName)) {
+		if err := t.Delete(ctx, name); err != nil {
+			return err
+		}
+	}
+	if directory {
+		for _, folder := range slices.Concat(folders, []string{catalogFolder, safeguardsFolder, ""}) {
+			_ = t.Delete(ctx, path.Join(s.Name, folder)) // fails if somebody has put other files there
+		}
+	}
+	return nil
+}
