@@ -89,6 +89,8 @@ func (c *caller) watch(ctx context.Context, m *member, next int64, pause time.Du
 	}
 	create := &pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, StartRevision: next}
 	_ = s.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}) // Recv returns the error
+
+	var created int64 // the member's revision when it created the watch
 	for {
 		resp, err := s.Recv()
 		switch {
@@ -99,8 +101,16 @@ func (c *caller) watch(ctx context.Context, m *member, next int64, pause time.Du
 			return rpctypes.ErrCompacted
 		case resp.Canceled:
 			return errors.New(resp.CancelReason)
+		case resp.Created:
+			created = resp.Header.Revision
 		}
-		for _, events := range byRevision(resp.Events) {
+		// etcd combines revisions only for a watch that starts in the past, or that overflows a queue of 128 responses.
+		revisions := byRevision(resp.Events)
+		if n := len(revisions); n > 0 && n <= 128 && next > created && (n > 1 || resp.Header.Revision != next) {
+			c.run.violation("a watch at %s that keeps up has got %d revisions from %d on, with revision %d in the header",
+				m.Name, n, next, resp.Header.Revision)
+		}
+		for _, events := range revisions {
 			if got := events[0].Kv.ModRevision; got != next {
 				c.run.violation("a watch at %s has got revision %d, want %d", m.Name, got, next)
 				return fmt.Errorf("revision %d is missing", next)

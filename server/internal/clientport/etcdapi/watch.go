@@ -32,6 +32,11 @@ const (
 	// etcd.
 	minProgressInterval = 100 * time.Millisecond
 
+	// queuedResponses is the number of responses that etcd queues for one stream before its watches lag.
+	queuedResponses = 128
+	// burstTime is how long a stream may have unsent events before its watches count as lagging.
+	burstTime = time.Second
+
 	// allWatches is the watch ID of responses that are about the whole stream, or
 	// about a watch that could not be created.
 	allWatches = -1
@@ -87,6 +92,7 @@ type watchStream struct {
 	tick      <-chan time.Time // for progress notifications; nil while no watch wants them
 	response  encodedResponse
 	memory    batchMemory
+	busySince time.Time // since when events have been waiting without interruption; zero if none are
 
 	unsent     *kv.WatchBatch // was taken from source, but the caller may no longer get it
 	incomplete bool           // a batch, or a revision of several batches, has been sent only in part
@@ -98,6 +104,7 @@ type watch struct {
 	key, end []byte     // as in the request
 	wanted   int64      // bytes that were last requested for its next revision, or 0
 	reached  int64      // the revision of its last event, or the one before its start
+	created  int64      // the store's revision when the watch was created
 	held     *top.Holding
 	extra    int // how many more times than once it counts toward Config.MaxWatches
 	fragment bool
@@ -131,6 +138,7 @@ func (ws *watchStream) serve(ctx context.Context) error {
 	ready := ws.source.Ready()
 	recheck := *ws.recheck.Load()
 	for {
+		began := time.Now()
 		more, err := ws.sendBatch(ctx)
 		if err != nil {
 			return err
@@ -138,6 +146,11 @@ func (ws *watchStream) serve(ctx context.Context) error {
 		next := ready
 		if more {
 			next = closed
+		}
+		if !more && len(ready) == 0 { // events that have arrived while the batch was sent are signaled on ready
+			ws.busySince = time.Time{}
+		} else if ws.busySince.IsZero() {
+			ws.busySince = began
 		}
 		select {
 		case r, ok := <-ws.requests:
@@ -248,29 +261,57 @@ func (ws *watchStream) sendBatch(ctx context.Context) (more bool, err error) {
 func (ws *watchStream) sendEvents(b *kv.WatchBatch, held *budget.Reservation) error {
 	ws.record(b)
 	h := ws.headerAt(b.Revision)
-	for _, id := range b.IDs {
-		w := ws.watches[id]
-		if w.idle = false; len(b.Events) > 0 {
-			w.reached = b.Events[len(b.Events)-1].GetKv().GetModRevision()
-		}
-	}
-	if held != nil && !isSmall(b.Events) {
-		return ws.sendLarge(&pb.WatchResponse{Header: h, Events: b.Events, Fragment: b.Partial}, b.IDs, held)
-	}
-	held.Release()
 	if b.Compacted != 0 {
+		held.Release()
 		return ws.endCompacted(b, h)
 	}
-	events, err := ws.encode(h, b.Events, b.Partial)
+	list := eventList{events: b.Events, fragment: b.Partial, combined: ws.combines(b)}
+	list.header = headerValue{clusterID: h.ClusterId, memberID: h.MemberId, term: h.RaftTerm, revision: h.Revision}
+	for _, id := range b.IDs {
+		w := ws.watches[id]
+		w.idle, w.reached = false, b.Events[len(b.Events)-1].GetKv().GetModRevision()
+	}
+	if held != nil && !isSmall(b.Events) {
+		return ws.sendLarge(list, b.IDs, held)
+	}
+	held.Release()
+	encoded, err := ws.encode(list)
 	if err != nil {
 		return err
 	}
-	encoded := events.bytes
 	b.Events = nil // they may keep much more memory alive while the client does not read
-	for _, id := range b.IDs {
-		ws.response = encodedResponse{encoded, ws.watches[id].id}
-		if err := ws.stream.SendMsg(&ws.response); err != nil {
-			return err
+	return ws.sendEncoded(b.IDs, encoded.responses...)
+}
+
+// combines reports whether all revisions of b go into one response. Clients rely on one response for each revision, as
+// etcd sends them to a watch that keeps up. etcd combines revisions from before a watch's creation, and those of a watch
+// that has overflowed its stream's queue.
+//
+// One call of Apply can commit more revisions than that queue holds, whereas etcd applies them one by one. So a stream
+// first gets time to send such a burst.
+func (ws *watchStream) combines(b *kv.WatchBatch) bool {
+	first := b.Events[0].GetKv().GetModRevision()
+	if !slices.ContainsFunc(b.IDs, func(id int64) bool { return first > ws.watches[id].created }) {
+		return true
+	}
+	if ws.busySince.IsZero() || time.Since(ws.busySince) < burstTime {
+		return false
+	}
+	responses := 0
+	for range byRevision(b.Events) {
+		responses += len(b.IDs)
+	}
+	return responses > queuedResponses
+}
+
+// sendEncoded sends each response to each watch in ids. gRPC queues the messages, and writes many of them at once.
+func (ws *watchStream) sendEncoded(ids []int64, responses ...mem.Buffer) error {
+	for _, response := range responses {
+		for _, id := range ids {
+			ws.response = encodedResponse{response, ws.watches[id].id}
+			if err := ws.stream.SendMsg(&ws.response); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

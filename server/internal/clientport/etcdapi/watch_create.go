@@ -60,7 +60,7 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 		held: ws.recorder.Hold(top.Client{User: ws.scan.user, Host: ws.scan.counted.Host}, keys, top.Watches),
 		id:   encodeWatchID(id), key: spec.Key, end: spec.End,
 		fragment: r.Fragment, notify: r.ProgressNotify, idle: r.ProgressNotify, reached: cmp.Or(spec.From, rev+1) - 1,
-		extra: counts - 1,
+		created: rev, extra: counts - 1,
 	}
 	if r.ProgressNotify {
 		ws.scheduleNotify()

@@ -8,6 +8,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/kv"
@@ -153,26 +154,44 @@ func isSmall(events []*mvccpb.Event) bool {
 	return n <= budget.Small
 }
 
-// sendLarge sends a large response to each watch in ids. The caller leaves resp.WatchId unset. sendLarge takes
-// ownership of the response's memory reservation.
-func (ws *watchStream) sendLarge(resp *pb.WatchResponse, ids []int64, held *budget.Reservation) error {
-	limit := ws.MaxMessageBytes()
-	wantsFragments := func(id int64) bool {
-		return ws.watches[id].fragment && proto.Size(resp)+ws.watches[id].id.Len()+fragmentFieldBytes >= limit
+// sendLarge sends a large batch of events to each watch in ids, and takes ownership of its memory reservation.
+func (ws *watchStream) sendLarge(l eventList, ids []int64, held *budget.Reservation) error {
+	for resp := range l.responses() {
+		if len(resp.Events) == len(l.events) && ws.canShare(resp, ids) {
+			return ws.sendShared(resp, ids, held)
+		}
+		held.StartSending()
+		if err := ws.sendPart(resp, ids, held); err != nil {
+			held.Release()
+			return err
+		}
 	}
-	if ws.cfg.Relay(ws.stream.Context()) == nil && !slices.ContainsFunc(ids, wantsFragments) {
-		return ws.sendShared(resp, ids, held)
+	held.Release()
+	return nil
+}
+
+// sendPart sends one response of a large batch to each watch in ids. held is the reservation for the whole batch.
+func (ws *watchStream) sendPart(resp *pb.WatchResponse, ids []int64, held *budget.Reservation) error {
+	if isSmall(resp.Events) {
+		b, err := proto.Marshal(resp)
+		for i := 0; i < len(ids) && err == nil; i++ {
+			err = ws.sendEncoded(ids[i:i+1], mem.SliceBuffer(b))
+			held.Sent(len(b))
+		}
+		return err
 	}
-	defer held.Release()
-	held.StartSending()
+	if ws.canShare(resp, ids) {
+		return ws.sendShared(resp, ids, held.Account().Charge(int64(proto.Size(resp))))
+	}
 	send := func(m *pb.WatchResponse) error {
 		return ws.sendCharged(ws.stream, held.Account(), m, int64(proto.Size(m)+len(m.Events)*kv.WatchEventBytes))
 	}
 	for _, id := range ids {
-		own := &pb.WatchResponse{Header: resp.Header, WatchId: id, Events: resp.Events, Fragment: resp.Fragment}
+		// A relay still reads the response after it was sent.
+		own := &pb.WatchResponse{Header: proto.CloneOf(resp.Header), WatchId: id, Events: resp.Events, Fragment: resp.Fragment}
 		var err error
-		if wantsFragments(id) {
-			err = sendFragments(own, limit, send)
+		if ws.wantsFragments(id, resp) {
+			err = sendFragments(own, ws.MaxMessageBytes(), send)
 		} else {
 			err = send(own)
 		}
@@ -183,7 +202,18 @@ func (ws *watchStream) sendLarge(resp *pb.WatchResponse, ids []int64, held *budg
 	return nil
 }
 
-// sendShared sends one encoding of a large response to several watches.
+// wantsFragments reports whether a watch has asked for fragments, and resp is too large for one message.
+func (ws *watchStream) wantsFragments(id int64, resp *pb.WatchResponse) bool {
+	w := ws.watches[id]
+	return w.fragment && proto.Size(resp)+w.id.Len()+fragmentFieldBytes >= ws.MaxMessageBytes()
+}
+
+// canShare reports whether one encoding of a large response can be sent to all watches in ids.
+func (ws *watchStream) canShare(resp *pb.WatchResponse, ids []int64) bool {
+	return ws.cfg.Relay(ws.stream.Context()) == nil && !slices.ContainsFunc(ids, func(id int64) bool { return ws.wantsFragments(id, resp) })
+}
+
+// sendShared sends one encoding of a large response to several watches, and takes ownership of held.
 func (ws *watchStream) sendShared(resp *pb.WatchResponse, ids []int64, held *budget.Reservation) error {
 	l, err := encodeLarge(resp, held)
 	if err != nil {

@@ -1,6 +1,7 @@
 package etcdapi
 
 import (
+	"iter"
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -10,14 +11,55 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// encodedEvents is an encoded WatchResponse without the watch ID. All watches that
-// get the same events share it: the ID is a separate field, which protobuf allows at
-// the end of a message.
-type encodedEvents struct {
+// eventList is a batch of events, and says how they are divided into responses.
+type eventList struct {
 	header   headerValue
 	events   []*mvccpb.Event
-	fragment bool
-	bytes    mem.Buffer // freed by the garbage collector
+	fragment bool // the last revision continues in the next batch
+	combined bool // all events go into one response; otherwise each revision gets its own
+}
+
+// responses returns the responses for the events, without a watch ID. A response is valid until the next is read.
+func (l eventList) responses() iter.Seq[*pb.WatchResponse] {
+	return func(yield func(*pb.WatchResponse) bool) {
+		h := &pb.ResponseHeader{ClusterId: l.header.clusterID, MemberId: l.header.memberID, RaftTerm: l.header.term}
+		resp, left := &pb.WatchResponse{Header: h}, len(l.events)
+		if l.combined {
+			h.Revision, resp.Events, resp.Fragment = l.header.revision, l.events, l.fragment
+			yield(resp)
+			return
+		}
+		for revision, events := range byRevision(l.events) {
+			left -= len(events)
+			h.Revision, resp.Events, resp.Fragment = revision, events, l.fragment && left == 0
+			if !yield(resp) {
+				return
+			}
+		}
+	}
+}
+
+// byRevision returns each revision among the events, with its events.
+func byRevision(events []*mvccpb.Event) iter.Seq2[int64, []*mvccpb.Event] {
+	return func(yield func(int64, []*mvccpb.Event) bool) {
+		for rest := events; len(rest) > 0; {
+			revision, n := rest[0].GetKv().GetModRevision(), 1
+			for n < len(rest) && rest[n].GetKv().GetModRevision() == revision {
+				n++
+			}
+			if !yield(revision, rest[:n]) {
+				return
+			}
+			rest = rest[n:]
+		}
+	}
+}
+
+// encodedEvents holds the encoded responses for a list of events, without the watch ID. All watches that get the same
+// events share them: the ID is a separate field, which protobuf allows at the end of a message.
+type encodedEvents struct {
+	eventList
+	responses []mem.Buffer // freed by the garbage collector
 }
 
 // headerValue is a ResponseHeader that can be compared.
@@ -26,22 +68,25 @@ type headerValue struct {
 	revision                  int64
 }
 
-// maxKeptBytes is the size of the largest encoded watch response that is cached for other
-// streams. A cached response keeps the memory of the original write request alive.
+// maxKeptBytes is the size up to which the encoded responses of a batch are cached for other streams. Cached responses
+// keep the memory of the original write requests alive.
 const maxKeptBytes = 64 << 10
 
-// encode encodes a watch response without its watch ID. It reuses the previous result if the content is the same.
-func (s *Server) encode(h *pb.ResponseHeader, events []*mvccpb.Event, fragment bool) (*encodedEvents, error) {
-	header := headerValue{clusterID: h.ClusterId, memberID: h.MemberId, term: h.RaftTerm, revision: h.Revision}
-	if last := s.lastEvents.Load(); last != nil && last.header == header && last.fragment == fragment && slices.Equal(last.events, events) {
+// encode encodes the responses for l. It reuses the previous result if the content is the same.
+func (s *Server) encode(l eventList) (*encodedEvents, error) {
+	if last := s.lastEvents.Load(); last != nil && last.header == l.header && last.fragment == l.fragment &&
+		last.combined == l.combined && slices.Equal(last.events, l.events) {
 		return last, nil
 	}
-	b, err := proto.Marshal(&pb.WatchResponse{Header: h, Events: events, Fragment: fragment})
-	if err != nil {
-		return nil, err
+	e, size := &encodedEvents{eventList: l}, 0
+	for resp := range l.responses() {
+		b, err := proto.Marshal(resp)
+		if err != nil {
+			return nil, err
+		}
+		e.responses, size = append(e.responses, mem.SliceBuffer(b)), size+len(b)
 	}
-	e := &encodedEvents{header: header, events: events, fragment: fragment, bytes: mem.SliceBuffer(b)}
-	if len(b) <= maxKeptBytes {
+	if size <= maxKeptBytes {
 		s.lastEvents.Store(e)
 	}
 	return e, nil

@@ -3,6 +3,7 @@ package etcdapi
 import (
 	"bytes"
 	"math"
+	"slices"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -32,11 +33,14 @@ func TestToldIsTheResponse(t *testing.T) {
 		},
 		{Header: &pb.ResponseHeader{ClusterId: 9, MemberId: 9, RaftTerm: 4, Revision: 8}, Events: []*mvccpb.Event{large}},
 	} {
-		first, err := s.encode(resp.Header, resp.Events, resp.Fragment)
+		h := resp.Header
+		list := eventList{headerValue{h.ClusterId, h.MemberId, h.RaftTerm, h.Revision}, resp.Events, resp.Fragment, true}
+		first, err := s.encode(list)
 		if err != nil {
 			t.Fatal(err)
 		}
-		again, err := s.encode(proto.CloneOf(resp.Header), append([]*mvccpb.Event(nil), resp.Events...), resp.Fragment)
+		list.events = slices.Clone(list.events)
+		again, err := s.encode(list)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -45,7 +49,7 @@ func TestToldIsTheResponse(t *testing.T) {
 		}
 		for _, id := range []int64{0, 1, 127, 128, math.MaxInt64, math.MinInt64} {
 			c := newCodec()
-			data, err := c.Marshal(&encodedResponse{again.bytes, encodeWatchID(id)})
+			data, err := c.Marshal(&encodedResponse{again.responses[0], encodeWatchID(id)})
 			if err != nil {
 				t.Fatal(err)
 			}
