@@ -73,7 +73,7 @@ func TestMetricsOfEtcdCountTheSame(t *testing.T) {
 		} {
 			inJSON(t, s.ClientAddr(), "/v3/kv/"+q.path, q.body)
 		}
-		if got := value(t, before, "etcd_server_quota_backend_bytes"); !math.IsInf(got, 1) {
+		if got := value(t, before, "muster_store_quota_bytes"); !math.IsInf(got, 1) {
 			t.Errorf("a quota of %v bytes where there is none", got)
 		}
 		if err := putOver(t, s.ClientAddr(), nil, patience); err != nil { // over the network, not the gateway

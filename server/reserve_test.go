@@ -176,6 +176,29 @@ func TestCompactedValuesInBlobFilesCauseNoAlarm(t *testing.T) {
 	}
 }
 
+// Scripts for etcd divide the store's size by dbSizeQuota, to warn before puts are refused.
+func TestStatusWithoutAQuotaReportsTheRoomOnTheDisk(t *testing.T) {
+	const capacity = 24 << 20
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		h := c.Found(1, func(h *servertest.Host) { h.SetCapacity(capacity, 0) })[0]
+		client := etcdClientOf(t, c, h)
+		usedPart := func() float64 {
+			st, err := client.Status(t.Context(), h.ClientAddr())
+			if err != nil || st.DbSizeQuota < st.DbSize || st.DbSizeQuota >= capacity {
+				t.Fatalf("the status is %v, %v", st, err)
+			}
+			return float64(st.DbSize) / float64(st.DbSizeQuota)
+		}
+		if part := usedPart(); part > 0.1 {
+			t.Errorf("an empty store uses %.2f of its limit", part)
+		}
+		putUntilRefused(t, client, 1, 64<<10)
+		if part := usedPart(); part < 0.95 {
+			t.Errorf("a store that refuses puts uses %.2f of its limit", part)
+		}
+	})
+}
+
 // The client is faster than the store frees space, and the values are too small for blob files.
 func TestCompactedValuesDoNotCountTowardsTheQuota(t *testing.T) {
 	const keys, size, batch = 1000, 900, 100

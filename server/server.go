@@ -291,7 +291,7 @@ func newServer(
 	s.services.Services = s.listServices(s.leases, storeQuota)
 	s.grpc = s.newGRPC()
 	values := s.metrics.Handler(telemetry.MetricsSource{
-		Node: cb.nodeMetrics.Collector(s.node), Store: store, Quota: cfg.Limits.QuotaBytes,
+		Node: cb.nodeMetrics.Collector(s.node), Store: store, Quota: cfg.Limits.QuotaBytes, SizeLimit: s.api.SizeLimit,
 		GRPCBytes: &s.grpcBytes, Certificates: cfg.monitoredCertificates(), LeaseCounts: s.leases.Counts,
 		Gauges: s.services.Gauges, Budget: s.budget, WaitingForPasswords: s.api.WaitingForPasswords, Audit: s.audit,
 		EtcdVersion: EtcdVersion, EtcdClusterVersion: etcdClusterVersion,

@@ -44,7 +44,7 @@ var Differences = []Difference{
 	},
 	{
 		Name:   "Status",
-		Reason: "Without a quota, Maintenance.Status returns a quota of 0; etcd has a default of 2 GiB. Without a leader, the errors in Status also say what the member waits for.",
+		Reason: "Without a quota, dbSizeQuota in Maintenance.Status is the size for which the member's disk has room; etcd has a default of 2 GiB. Without a leader, the errors in Status also say what the member waits for.",
 		Is: func(_ Step, etcd, muster Answer) bool {
 			if len(etcd.Messages) != 1 || len(muster.Messages) != 1 {
 				return false
@@ -55,7 +55,9 @@ var Differences = []Difference{
 				return false
 			}
 			want, got = proto.CloneOf(want), proto.CloneOf(got)
-			got.DbSizeQuota = want.DbSizeQuota
+			if got.DbSizeQuota > 0 {
+				got.DbSizeQuota = want.DbSizeQuota
+			}
 			if got.Leader == 0 {
 				got.Errors = slices.DeleteFunc(got.Errors, func(e string) bool { return !slices.Contains(want.Errors, e) })
 			}

@@ -144,11 +144,9 @@ func (s *session) normalValue(name string, v any) any {
 	case map[string]any:
 		out := map[string]any{}
 		for k, e := range v {
-			switch {
-			case k == "dbSizeQuota": // is 0, and so not there, in muster
-			case incidentalJSON[k]:
+			if incidentalJSON[k] {
 				out[k] = "…"
-			default:
+			} else {
 				out[k] = s.normalValue(k, e)
 			}
 		}

@@ -230,7 +230,7 @@ groups:
       - alert: MusterQuotaNearlyReached
         expr: |
           etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*muster.*"}
-          / etcd_server_quota_backend_bytes{job=~".*muster.*"} > 0.8
+          / (muster_store_quota_bytes{job=~".*muster.*"} or etcd_server_quota_backend_bytes{job=~".*muster.*"}) > 0.8
         for: 10m
         labels:
           severity: warning

@@ -17,7 +17,7 @@ import (
 type Room struct {
 	Quotas       []space.Quota
 	QuotasHidden bool  // the user may not see the usage of all quotas that apply
-	Used, Limit  int64 // bytes of the store; Limit is 0 if the store has no quota
+	Used, Limit  int64 // bytes of the store; Limit is its quota or the room on its disk, or 0 if unknown
 	Alarm        bool  // NOSPACE is raised
 }
 
@@ -96,7 +96,7 @@ func (p *Plan) Fit(room Room) error {
 		p.DeletesOnly = netBytes < 0 && p.Counts.Delete > 0
 		return fmt.Errorf("%w: the alarm NOSPACE is raised", ErrStoreFull)
 	case room.Limit > 0 && room.Used+needed >= room.Limit:
-		return fmt.Errorf("%w: they need about %s, and %s of its quota of %s are in use",
+		return fmt.Errorf("%w: they need about %s, and %s of at most %s are in use",
 			ErrStoreFull, units.Bytes(needed), units.Bytes(room.Used), units.Bytes(room.Limit))
 	}
 	return nil

@@ -38,6 +38,7 @@ func (s *maintenanceService) Status(context.Context, *pb.StatusRequest) (*pb.Sta
 		Version:          s.cfg.Version,
 		DbSize:           max(total, 1), // etcdctl divides by it, also while the store is not open
 		DbSizeInUse:      used,
+		DbSizeQuota:      s.SizeLimit(total),
 		Leader:           s.knownAs(uint64(st.Leader)),
 		RaftIndex:        st.Committed,
 		RaftTerm:         st.Term,
@@ -45,9 +46,6 @@ func (s *maintenanceService) Status(context.Context, *pb.StatusRequest) (*pb.Sta
 		IsLearner:        isLearner(st.Self),
 		StorageVersion:   storageVersion,
 		DowngradeInfo:    &pb.DowngradeInfo{},
-	}
-	if s.cfg.Quota != nil {
-		resp.DbSizeQuota = s.cfg.Quota.Limit()
 	}
 	if st.Leader == 0 {
 		resp.Errors = append(resp.Errors, status.Convert(rpctypes.ErrGRPCNoLeader).Message())

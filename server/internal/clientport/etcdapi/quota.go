@@ -2,6 +2,7 @@ package etcdapi
 
 import (
 	"context"
+	"math"
 	"slices"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/replicated"
+	"github.com/musterhq/muster/internal/storage/ballast"
 )
 
 // Quota limits the size of a member's store.
@@ -29,6 +31,22 @@ type Quota interface {
 type Reserve interface {
 	AwaitRoom(ctx context.Context, first time.Time) bool
 	Reclaim(ctx context.Context) error
+	Disk() ballast.State
+}
+
+// SizeLimit returns the size in bytes at which a store of the given size stops accepting puts. That is the quota or,
+// without one, the size at which only the reserve is left on the disk. The result is positive, because scripts and
+// alerts for etcd divide by it. It is [math.MaxInt64] if the member has no store, or can't measure its disk.
+func (s *Server) SizeLimit(size int64) int64 {
+	if s.cfg.Quota != nil {
+		return s.cfg.Quota.Limit()
+	}
+	if s.cfg.Reserve != nil {
+		if disk := s.cfg.Reserve.Disk(); disk.Total.Bytes > 0 {
+			return size + max(disk.Headroom().Bytes, 1)
+		}
+	}
+	return math.MaxInt64
 }
 
 // growthOf returns the number of bytes that a request adds to the store.

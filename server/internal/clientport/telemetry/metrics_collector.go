@@ -26,6 +26,9 @@ type MetricsSource struct {
 	GRPCBytes *listener.ByteCounts // from and to gRPC clients
 	Budget    *budget.Budget       // the memory for responses
 
+	// SizeLimit returns the size to which a store of the given size can grow, also without a quota.
+	SizeLimit func(size int64) int64
+
 	// Certificates maps each certificate flag to its file path, or to "" if the flag is not set.
 	Certificates map[string]string
 
@@ -128,7 +131,9 @@ func (c *collector) collectStore(gauge service.Gauge, counter func(name, help st
 	if quota <= 0 {
 		quota = math.Inf(1) // alerts compare the size of the store with it
 	}
-	gauge("etcd_server_quota_backend_bytes", "The quota of the store; +Inf without one, so that no alert fires.", quota)
+	gauge("muster_store_quota_bytes", "The quota of the store; +Inf without one.", quota)
+	gauge("etcd_server_quota_backend_bytes", "The quota of the store; without one, the size for which its disk has room.",
+		float64(c.from.SizeLimit(total)))
 	revision, compacted := s.Revision()
 	gauge("etcd_debugging_mvcc_current_revision", "The current revision of store.", float64(revision))
 	gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction in store.", float64(compacted))

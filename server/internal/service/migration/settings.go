@@ -54,9 +54,13 @@ type sourceSettings struct {
 func (r *remote) readSettings(ctx context.Context) (s sourceSettings) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	st, _ := r.status(ctx)
-	if s.QuotaBytes, s.hasQuota = st.GetDbSizeQuota(), true; s.QuotaBytes == 0 { // etcd has the field since 3.6
-		s.QuotaBytes, s.hasQuota = quotaInMetrics(r.get(ctx, "/metrics"))
+	// The metrics come first, because only they tell a quota of muster from the room on its disk.
+	metrics := r.get(ctx, "/metrics")
+	if s.QuotaBytes, s.hasQuota = quotaInMetrics(metrics, "muster_store_quota_bytes"); !s.hasQuota {
+		st, _ := r.status(ctx)
+		if s.QuotaBytes, s.hasQuota = st.GetDbSizeQuota(), true; s.QuotaBytes == 0 { // etcd has the field since 3.6
+			s.QuotaBytes, s.hasQuota = quotaInMetrics(metrics, "etcd_server_quota_backend_bytes")
+		}
 	}
 	// No call and no metric of etcd has the retention. Only the command line is public.
 	var vars struct{ Cmdline []string }
@@ -86,10 +90,10 @@ func (r *remote) get(ctx context.Context, path string) []byte {
 	return body
 }
 
-// quotaInMetrics finds the quota in the metrics of etcd or muster.
-func quotaInMetrics(metrics []byte) (quota int64, known bool) {
+// quotaInMetrics finds the quota in the named metric of etcd or muster.
+func quotaInMetrics(metrics []byte, name string) (quota int64, known bool) {
 	for line := range bytes.Lines(metrics) {
-		if value, ok := bytes.CutPrefix(line, []byte("etcd_server_quota_backend_bytes ")); ok {
+		if value, ok := bytes.CutPrefix(line, []byte(name+" ")); ok {
 			n, err := strconv.ParseFloat(string(bytes.TrimSpace(value)), 64)
 			if n >= math.MaxInt64 { // muster has +Inf without a quota
 				n = 0

@@ -28,13 +28,13 @@ func TestRetentionInFlags(t *testing.T) {
 }
 
 func TestQuotaInMetrics(t *testing.T) {
-	const name = "etcd_server_quota_backend_bytes "
+	const name = "etcd_server_quota_backend_bytes"
 	for value, want := range map[string]int64{"2.147483648e+09": 2 << 30, "-1": -1, "+Inf": 0} {
-		if got, known := quotaInMetrics([]byte("# TYPE " + name + "gauge\n" + name + value + "\n")); got != want || !known {
+		if got, known := quotaInMetrics([]byte("# TYPE "+name+" gauge\n"+name+" "+value+"\n"), name); got != want || !known {
 			t.Errorf("%s: got %d, %t", value, got, known)
 		}
 	}
-	if _, known := quotaInMetrics(nil); known {
+	if _, known := quotaInMetrics(nil, name); known {
 		t.Error("the quota is known without metrics")
 	}
 }

@@ -496,6 +496,8 @@ tests:
       - series: etcd_mvcc_db_total_size_in_use_in_bytes{job="muster", cluster="a", instance="n1"}
         values: 85x90
       - series: etcd_server_quota_backend_bytes{job="muster", cluster="a", instance="n1"}
+        values: 100x90
+      - series: muster_store_quota_bytes{job="muster", cluster="a", instance="n1"}
         values: Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf
     alert_rule_test:
       - {alertname: MusterQuotaNearlyReached, eval_time: 11m, exp_alerts: []}
