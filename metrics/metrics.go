@@ -37,9 +37,11 @@ type Recorder struct {
 	logSync   prometheus.Histogram
 	roundTrip *prometheus.HistogramVec
 
-	leaderChanges, compactions                      prometheus.Counter
-	snapshotsSent, sendFailures, snapshotsInstalled prometheus.Counter
-	all                                             []prometheus.Collector // the metrics above
+	leaderChanges, compactions                       prometheus.Counter
+	snapshotsSent, sendFailures, snapshotsInstalled  prometheus.Counter
+	promotions                                       prometheus.Counter
+	sentTo, notSentTo, receivedFrom, notReceivedFrom *prometheus.CounterVec // snapshots, by member
+	all                                              []prometheus.Collector // the metrics above
 }
 
 // Attach prepares the configuration of a node for metrics. Call it before [muster.Start], when cfg is otherwise
@@ -60,11 +62,7 @@ func Attach(cfg *muster.Config) *Recorder {
 		}
 	}
 	cfg.OnRoundTrip = func(to cluster.NodeID, took time.Duration) {
-		st := &cluster.Status{}
-		if node := r.node.Load(); node != nil {
-			st = (*node).Status()
-		}
-		r.roundTrip.WithLabelValues(memberLabel(st, to)).Observe(took.Seconds())
+		r.roundTrip.WithLabelValues(memberLabel(r.status(), to)).Observe(took.Seconds())
 		if onRoundTrip != nil {
 			onRoundTrip(to, took)
 		}
@@ -96,7 +94,25 @@ func newRecorder() *Recorder {
 	r.snapshotsSent = counter("muster_snapshots_sent_total", "Snapshots that were sent to other members.")
 	r.sendFailures = counter("muster_snapshot_send_failures_total", "Snapshots that could not be sent to other members.")
 	r.snapshotsInstalled = counter("muster_snapshots_installed_total", "Snapshots from other members that were installed.")
+	r.promotions = counter("etcd_server_learner_promote_successes", "Learners that became voters while this member led.")
+	counterBy := func(name, help, label string) *prometheus.CounterVec {
+		c := prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, []string{label})
+		r.all = append(r.all, c)
+		return c
+	}
+	r.sentTo = counterBy("etcd_network_snapshot_send_success", "Snapshots that were sent to the member.", "To")
+	r.notSentTo = counterBy("etcd_network_snapshot_send_failures", "Snapshots that could not be sent to the member.", "To")
+	r.receivedFrom = counterBy("etcd_network_snapshot_receive_success", "Snapshots that were received from the member.", "From")
+	r.notReceivedFrom = counterBy("etcd_network_snapshot_receive_failures", "Snapshots from the member that broke off.", "From")
 	return r
+}
+
+// status returns the node's status, or an empty one before [Recorder.Collector] is called.
+func (r *Recorder) status() *cluster.Status {
+	if node := r.node.Load(); node != nil {
+		return (*node).Status()
+	}
+	return &cluster.Status{}
 }
 
 func (r *Recorder) count(e event.Event) {
@@ -112,8 +128,20 @@ func (r *Recorder) count(e event.Event) {
 	case event.SnapshotSending:
 		if e.Done {
 			r.snapshotsSent.Inc()
+			r.sentTo.WithLabelValues(memberLabel(r.status(), e.To)).Inc()
 		} else if e.Err != "" {
 			r.sendFailures.Inc()
+			r.notSentTo.WithLabelValues(memberLabel(r.status(), e.To)).Inc()
+		}
+	case event.SnapshotReceiving:
+		if e.Done {
+			r.receivedFrom.WithLabelValues(memberLabel(r.status(), e.From)).Inc()
+		} else if e.Err != "" {
+			r.notReceivedFrom.WithLabelValues(memberLabel(r.status(), e.From)).Inc()
+		}
+	case event.Promoted:
+		if st := r.status(); st.Leader != 0 && st.Leader == st.Self.ID {
+			r.promotions.Inc()
 		}
 	}
 }

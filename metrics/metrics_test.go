@@ -134,8 +134,8 @@ func TestMetricsFollowTheLifeOfACluster(t *testing.T) {
 		f.start(away)
 		f.Ready(ctx)
 		time.Sleep(time.Second)
-		f.want(leader.Name, nil, "muster_snapshots_sent_total")
-		f.want(away, nil, "muster_snapshots_installed_total")
+		f.want(leader.Name, nil, "muster_snapshots_sent_total", "etcd_network_snapshot_send_success")
+		f.want(away, nil, "muster_snapshots_installed_total", "etcd_network_snapshot_receive_success")
 
 		f.Crash(leader.Name)
 		f.want(leader.Name, map[string]float64{"etcd_server_is_leader": 0})

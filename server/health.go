@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/adminapi"
 )
 
@@ -54,14 +56,23 @@ type check struct {
 	run  func(ctx context.Context) error
 }
 
-// liveChecks returns the checks of /livez. They fail only if restarting the process could help. Waiting for other
-// members is not a failure.
-func (s *Server) liveChecks() []check {
-	return []check{{"process", func(context.Context) error { return s.node.Err() }}}
+// addProbes serves /livez and /readyz.
+//
+// /livez fails only if restarting the process could help. Waiting for other members is not a failure. /readyz fails
+// while clients should use another member. Unlike in etcd, it succeeds for learners, which serve all requests. So each
+// leaves out one of etcd's checks, which a probe can still ask for by its path.
+func (s *Server) addProbes(mux *http.ServeMux) {
+	s.probes(mux, "livez", []check{{"process", func(context.Context) error { return s.node.Err() }}},
+		check{checkSerializable, func(ctx context.Context) error { return s.tryRead(ctx, true) }})
+	s.probes(mux, "readyz", s.readyChecks(), check{"non_learner", func(context.Context) error {
+		if s.node.Status().Self.Role != cluster.Voter {
+			return errors.New("this member doesn't vote")
+		}
+		return nil
+	}})
 }
 
-// readyChecks returns the checks of /readyz. They fail while clients should use another
-// member. Unlike in etcd, they succeed for learners, which serve all requests.
+// readyChecks returns the checks of /readyz.
 func (s *Server) readyChecks() (checks []check) {
 	for _, name := range []string{checkStopping, checkData, checkSerializable, checkLinearizable, checkDisk, checkVote, checkCluster} {
 		checks = append(checks, check{name, func(ctx context.Context) error {
@@ -111,21 +122,21 @@ func (s *Server) tryRead(ctx context.Context, serializable bool) error {
 	return nil
 }
 
-// probes serves all checks together at path, and each check at path/name. As in
-// etcd, the response lists the checks if one fails or if ?verbose is given, and
-// ?exclude=name omits a check.
-func probes(mux *http.ServeMux, path string, checks []check) {
-	mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) { runChecks(w, r, checks) })
-	mux.HandleFunc("GET "+path+"/{check}", func(w http.ResponseWriter, r *http.Request) {
-		if i := slices.IndexFunc(checks, func(c check) bool { return c.name == r.PathValue("check") }); i >= 0 {
-			runChecks(w, r, checks[i:i+1])
+// probes serves the checks together at /probe, and each at /probe/name. The check alone runs only at its own path. As in
+// etcd, the response lists the checks if one fails or if ?verbose is given, and ?exclude=name omits a check.
+func (s *Server) probes(mux *http.ServeMux, probe string, checks []check, alone check) {
+	all := append(slices.Clip(checks), alone)
+	mux.HandleFunc("GET /"+probe, func(w http.ResponseWriter, r *http.Request) { s.runChecks(w, r, probe, checks) })
+	mux.HandleFunc("GET /"+probe+"/{check}", func(w http.ResponseWriter, r *http.Request) {
+		if i := slices.IndexFunc(all, func(c check) bool { return c.name == r.PathValue("check") }); i >= 0 {
+			s.runChecks(w, r, probe, all[i:i+1])
 		} else {
 			http.NotFound(w, r)
 		}
 	})
 }
 
-func runChecks(w http.ResponseWriter, r *http.Request, checks []check) {
+func (s *Server) runChecks(w http.ResponseWriter, r *http.Request, probe string, checks []check) {
 	query := r.URL.Query()
 	var out strings.Builder
 	failed := false
@@ -133,7 +144,9 @@ func runChecks(w http.ResponseWriter, r *http.Request, checks []check) {
 		if slices.Contains(query["exclude"], c.name) {
 			continue
 		}
-		if err := c.run(r.Context()); err != nil {
+		err := c.run(r.Context())
+		s.metrics.Checked(probe, c.name, err)
+		if err != nil {
 			failed = true
 			fmt.Fprintf(&out, "[-]%s failed: %v\n", c.name, err)
 			continue

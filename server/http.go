@@ -118,8 +118,7 @@ func (r *countedResponse) Flush() {
 func (s *Server) monitoringRoutes(metrics http.Handler) *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /health", s.serveHealth)
-	probes(mux, "/livez", s.liveChecks())
-	probes(mux, "/readyz", s.readyChecks())
+	s.addProbes(mux)
 	mux.Handle("GET /metrics", metrics)
 	return mux
 }

@@ -1,6 +1,8 @@
 package server
 
 import (
+	"context"
+	"fmt"
 	"math"
 	"os"
 	"regexp"
@@ -12,6 +14,10 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/testkit/bubble"
@@ -126,6 +132,69 @@ func TestMetricsOfEtcdCountTheSame(t *testing.T) {
 	})
 }
 
+// A client chooses the value of the label, so it must not be able to fill the member's memory with series.
+func TestClientRequestsAreCountedByVersion(t *testing.T) {
+	bubble.Loopback(t, func(t testing.TB) {
+		s, _ := single(t, nil)
+		conn, err := grpc.NewClient(InProcess, s.DialOptions()...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		as := func(version string) context.Context {
+			return metadata.AppendToOutgoingContext(t.Context(), rpctypes.MetadataClientAPIVersionKey, version)
+		}
+		if _, err := pb.NewWatchClient(conn).Watch(as("3.5")); err != nil {
+			t.Fatal(err)
+		}
+		versions := []string{"3.6", "3.6", strings.Repeat("9", 1000)}
+		for i := range 200 {
+			versions = append(versions, fmt.Sprint("4.", i))
+		}
+		for _, version := range versions {
+			if _, err := pb.NewKVClient(conn).Range(as(version), &pb.RangeRequest{Key: []byte("k")}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		const name = "etcd_server_client_requests_total"
+		fs := scrape(t, s.ClientAddr())
+		unary, unknown := value(t, fs, name, "type=unary", "client_api_version=3.6"), value(t, fs, name, "client_api_version=unknown")
+		stream := value(t, fs, name, "type=stream", "client_api_version=3.5")
+		if series := len(fs[name].Metric); unary != 2 || stream != 1 || unknown < 100 || series > 100 {
+			t.Errorf("%v calls, %v streams and %v calls of unknown clients, in %d series", unary, stream, unknown, series)
+		}
+	})
+}
+
+func TestMaintenanceAndProbesAreCounted(t *testing.T) {
+	bubble.Loopback(t, func(t testing.TB) {
+		s, _ := single(t, nil)
+		for _, path := range []string{"hash", "hashkv", "defragment", "snapshot"} {
+			inJSON(t, s.ClientAddr(), "/v3/maintenance/"+path, `{}`)
+		}
+		inJSON(t, s.ClientAddr(), "/v3/maintenance/alarm", `{"action":"ACTIVATE","memberID":"171","alarm":"CORRUPT"}`)
+		if _, _, err := getOver(t, "http://"+s.ClientAddr()+"/readyz", nil, false); err != nil {
+			t.Fatal(err)
+		}
+		fs := scrape(t, s.ClientAddr())
+		for series, want := range map[string]float64{
+			"etcd_mvcc_hash_duration_seconds":                                  1,
+			"etcd_mvcc_hash_rev_duration_seconds":                              1,
+			"etcd_disk_backend_defrag_duration_seconds":                        1,
+			"etcd_disk_backend_snapshot_duration_seconds":                      1,
+			"etcd_disk_defrag_inflight":                                        0,
+			"etcd_debugging_server_alarms server_id=ab alarm_type=CORRUPT":     1,
+			"etcd_server_healthcheck type=readyz name=disk":                    1,
+			"etcd_server_healthcheck type=readyz name=data_corruption":         0,
+			"etcd_server_healthchecks_total name=data_corruption status=error": 1,
+		} {
+			if words := strings.Fields(series); value(t, fs, words[0], words[1:]...) != want {
+				t.Errorf("%s is not %v", series, want)
+			}
+		}
+	})
+}
+
 func TestExtensiveMetrics(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		s, _ := single(t, func(c *Config) { c.Metrics = "extensive" })
@@ -200,6 +269,9 @@ func TestMetricsAreDocumented(t *testing.T) {
 		}
 		s, _ := single(t, func(c *Config) { c.Metrics, c.Limits.QuotaBytes = "extensive", 1<<30 })
 		inJSON(t, s.ClientAddr(), "/v3/kv/range", `{"key":"YQ=="}`) // what takes time is served from the first time
+		if _, _, err := getOver(t, "http://"+s.ClientAddr()+"/livez", nil, false); err != nil {
+			t.Fatal(err)
+		}
 		fs := scrape(t, s.ClientAddr())
 		r := newRig(t) // has peers
 		r.cfg.Node.OnRoundTrip(2, time.Millisecond)
@@ -210,7 +282,8 @@ func TestMetricsAreDocumented(t *testing.T) {
 		}
 		served, _, _ := strings.Cut(string(page), "## Not served")
 		for _, m := range regexp.MustCompile("(?m)^\\| `((?:etcd|grpc)_[a-z_]+)` \\|").FindAllStringSubmatch(served, -1) {
-			if fs[m[1]] == nil {
+			afterEvent := strings.HasPrefix(m[1], "etcd_network_snapshot_") || m[1] == "etcd_debugging_server_alarms"
+			if fs[m[1]] == nil && !afterEvent {
 				t.Errorf("%s is in the documentation and not served", m[1])
 			}
 		}
@@ -220,7 +293,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 				labels = append(labels, l.GetName())
 			}
 			row := generated.Row(generated.Code(name), strings.ToLower(f.GetType().String()), generated.Code(labels...), f.GetHelp())
-			if !strings.HasPrefix(name, "go_") && !strings.HasPrefix(name, "process_") && !strings.Contains(string(page), row) {
+			if !regexp.MustCompile(`^(go|process|promhttp|os_fd)_`).MatchString(name) && !strings.Contains(string(page), row) {
 				t.Errorf("the documentation lacks the row %s", row)
 			}
 		}

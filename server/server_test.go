@@ -362,6 +362,9 @@ func TestHealth(t *testing.T) {
 	due := func(n *fakeNode) {
 		n.set(func(st *cluster.Status) { st.Members[0].DueToVote = true })
 	}
+	learner := func(n *fakeNode) {
+		n.set(func(st *cluster.Status) { st.Self.Role = cluster.Learner })
+	}
 	stalled := func(n *fakeNode) {
 		n.set(func(st *cluster.Status) { st.Members[0].DiskStalled = 12345 })
 	}
@@ -378,6 +381,9 @@ func TestHealth(t *testing.T) {
 		{"no member, serializable", "/health?serializable=true", blank, 503, "waiting for seed c"},
 		{"healthy", "/livez", healthy, 200, "ok\n"},
 		{"no member is alive", "/livez", blank, 200, "ok\n"},
+		{"no leader", "/livez/serializable_read", leaderless, 200, "ok\n"},
+		{"voter", "/readyz/non_learner", healthy, 200, "ok\n"},
+		{"learner", "/readyz/non_learner", learner, 503, "[-]non_learner failed"},
 		{"healthy", "/readyz", healthy, 200, "ok\n"},
 		{"verbose", "/readyz?verbose", healthy, 200, "[+]not_stopping ok\n[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n[+]disk ok\n[+]vote ok\n[+]cluster ok\nok\n"},
 		{"no leader", "/readyz", leaderless, 503, "[+]serializable_read ok\n[-]linearizable_read failed: RAFT NO LEADER"},

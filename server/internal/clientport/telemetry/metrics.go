@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+	dto "github.com/prometheus/client_model/go"
 
 	"github.com/musterhq/muster/internal/kv"
 )
@@ -35,6 +36,8 @@ type Metrics struct {
 
 	leaseTTL prometheus.Observer
 	commit   prometheus.Observer
+	checks   *prometheus.CounterVec
+	passed   *prometheus.GaugeVec
 	registry *prometheus.Registry // the collectors that describe their metrics
 	scraped  *collector           // the other metrics; set by Handler
 }
@@ -52,6 +55,12 @@ func NewMetrics(extensive bool) *Metrics {
 	requests := histogram("etcd_server_request_duration_seconds", "Time from the arrival of a write or range to its response.",
 		0.001, 14, "type", "success")
 	return &Metrics{
+		checks: add.NewCounterVec(prometheus.CounterOpts{
+			Name: "etcd_server_healthchecks_total", Help: "Times that each check of /livez and /readyz has run.",
+		}, []string{"type", "name", "status"}),
+		passed: add.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "etcd_server_healthcheck", Help: "Whether a check of /livez or /readyz succeeded when it last ran: 1, or 0.",
+		}, []string{"type", "name"}),
 		registry: registry,
 		Calls:    newCalls(add, requests, extensive),
 		Ranges:   outcomes(ranges),
@@ -67,7 +76,22 @@ func (m *Metrics) Handler(s MetricsSource) http.Handler {
 	m.scraped = &collector{Metrics: m, from: s}
 	all := prometheus.NewRegistry()
 	all.MustRegister(m.registry, m.scraped, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	return promhttp.HandlerFor(all, promhttp.HandlerOpts{})
+	return promhttp.InstrumentMetricHandler(all, promhttp.HandlerFor(withDescriptorAliases{all}, promhttp.HandlerOpts{}))
+}
+
+// withDescriptorAliases adds etcd's own names for the process's metrics of file descriptors.
+type withDescriptorAliases struct{ prometheus.Gatherer }
+
+// Gather implements prometheus.Gatherer.
+func (g withDescriptorAliases) Gather() ([]*dto.MetricFamily, error) {
+	aliases := map[string]string{"process_open_fds": "os_fd_used", "process_max_fds": "os_fd_limit"}
+	families, err := g.Gatherer.Gather()
+	for _, f := range families {
+		if name, ok := aliases[f.GetName()]; ok {
+			families = append(families, &dto.MetricFamily{Name: &name, Help: f.Help, Type: f.Type, Metric: f.Metric})
+		}
+	}
+	return families, err
 }
 
 // Register adds the metrics to a program's registry, except those of the Go runtime and the process. It
@@ -109,6 +133,16 @@ func (m *Metrics) Applied(took time.Duration) {
 	if took > 100*time.Millisecond { // slow, according to etcd
 		m.slowApplies.Add(1)
 	}
+}
+
+// Checked records the result of a health check. probe is "livez" or "readyz".
+func (m *Metrics) Checked(probe, name string, err error) {
+	status, passed := "success", 1.0
+	if err != nil {
+		status, passed = "error", 0
+	}
+	m.checks.WithLabelValues(probe, name, status).Inc()
+	m.passed.WithLabelValues(probe, name).Set(passed)
 }
 
 // Granted records the TTL of a new lease in a histogram.

@@ -4,22 +4,26 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	dto "github.com/prometheus/client_model/go"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
 // Calls counts the calls of each gRPC method. The metrics are those of
-// go-grpc-middleware, which etcd uses. Counting a call neither locks nor allocates.
+// go-grpc-middleware, which etcd uses. Counting a call takes no lock.
 type Calls struct {
 	methods map[string]*method // by full name; not changed while the server runs
 
@@ -27,6 +31,8 @@ type Calls struct {
 	seconds                          *prometheus.HistogramVec // nil without extensive metrics
 	requests                         *prometheus.HistogramVec
 	readonlyTxns                     Outcomes
+	unaryClients, streamClients      clientVersions
+	durations                        map[string]prometheus.Observer // of the methods that have their own histogram in etcd
 
 	slowAfter time.Duration
 	slow      SlowCall
@@ -41,6 +47,7 @@ type method struct {
 	started, received, sent prometheus.Counter
 	handled                 [int(codes.Unauthenticated) + 1]prometheus.Counter
 	seconds                 prometheus.Observer // nil without extensive metrics
+	duration                prometheus.Observer // of successful calls; nil for most methods
 	requests                *Outcomes           // nil: etcd doesn't measure such requests
 }
 
@@ -49,7 +56,22 @@ func newCalls(add promauto.Factory, requests *prometheus.HistogramVec, extensive
 	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
 		return add.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
 	}
+	histogram := func(name, help string, first float64, buckets int) prometheus.Observer {
+		return add.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: prometheus.ExponentialBuckets(first, 2, buckets)})
+	}
+	clients := counter("etcd_server_client_requests_total", "Calls and streams, by the version of etcd's Go client.",
+		"type", "client_api_version")
 	c := &Calls{
+		unaryClients:  clientVersions{counters: clients, kind: "unary"},
+		streamClients: clientVersions{counters: clients, kind: "stream"},
+		durations: map[string]prometheus.Observer{
+			pb.Maintenance_Hash_FullMethodName:   histogram("etcd_mvcc_hash_duration_seconds", "How long calls of Hash take.", 0.01, 15),
+			pb.Maintenance_HashKV_FullMethodName: histogram("etcd_mvcc_hash_rev_duration_seconds", "How long calls of HashKV take.", 0.01, 15),
+			pb.Maintenance_Defragment_FullMethodName: histogram("etcd_disk_backend_defrag_duration_seconds",
+				"How long calls of Defragment take.", 0.1, 13),
+			pb.Maintenance_Snapshot_FullMethodName: histogram("etcd_disk_backend_snapshot_duration_seconds",
+				"How long it takes to send a snapshot to a client.", 0.01, 17),
+		},
 		methods: map[string]*method{}, requests: requests, readonlyTxns: outcomes(requests, "ReadonlyTxn"),
 		started: counter("grpc_server_started_total", "Total number of RPCs started on the server.", labels...),
 		handled: counter("grpc_server_handled_total",
@@ -76,7 +98,7 @@ func (c *Calls) Register(g *grpc.Server, slowAfter time.Duration, slow SlowCall)
 			m := &method{
 				unary:   labels[0] == "unary",
 				started: c.started.WithLabelValues(labels...), received: c.received.WithLabelValues(labels...),
-				sent: c.sent.WithLabelValues(labels...),
+				sent: c.sent.WithLabelValues(labels...), duration: c.durations["/"+service+"/"+i.Name],
 			}
 			for code := range m.handled { // all from the start, as in etcd: so a first failure shows as an increase
 				m.handled[code] = c.handled.WithLabelValues(append(labels, codes.Code(code).String())...)
@@ -127,6 +149,7 @@ func (c *Calls) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, 
 	if m == nil {
 		return next(ctx, req)
 	}
+	c.unaryClients.count(ctx)
 	m.started.Inc()
 	m.received.Inc()
 	start := time.Now()
@@ -154,6 +177,7 @@ func (c *Calls) Stream(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo
 	if m == nil {
 		return next(srv, s)
 	}
+	c.streamClients.count(s.Context())
 	m.started.Inc()
 	start := time.Now()
 	stream := &countedStream{ServerStream: s, m: m}
@@ -179,6 +203,34 @@ func (m *method) end(took time.Duration, err error, byClient bool) {
 	if m.seconds != nil {
 		m.seconds.Observe(took.Seconds())
 	}
+	if m.duration != nil && err == nil {
+		m.duration.Observe(took.Seconds())
+	}
+}
+
+// clientVersions counts the calls of one kind by the API version that their clients name.
+type clientVersions struct {
+	counters  *prometheus.CounterVec
+	kind      string
+	byVersion sync.Map // of prometheus.Counter
+	versions  atomic.Int64
+}
+
+// count counts the call of ctx. Any client can name any version, so the number and length of the labels are limited.
+func (c *clientVersions) count(ctx context.Context) {
+	const unknown, maxVersions, maxBytes = "unknown", 64, 32
+	version := unknown
+	if named := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey); len(named) > 0 {
+		version = named[0]
+	}
+	counter, ok := c.byVersion.Load(version)
+	if !ok {
+		if len(version) > maxBytes || !utf8.ValidString(version) || c.versions.Add(1) > maxVersions {
+			version = unknown
+		}
+		counter, _ = c.byVersion.LoadOrStore(version, c.counters.WithLabelValues(c.kind, version))
+	}
+	counter.(prometheus.Counter).Inc()
 }
 
 // countedError is an error that is counted under another code than the one that its client gets.

@@ -4,10 +4,12 @@ import (
 	"context"
 	"math"
 	"runtime"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/kv"
@@ -97,6 +99,9 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		c.from.GRPCBytes.Received.Load())
 	counter("etcd_network_client_grpc_sent_bytes_total", "Bytes to gRPC clients, counted like those received.", c.from.GRPCBytes.Sent.Load())
 
+	gauge("etcd_disk_defrag_inflight", "Whether a call of Defragment is in flight: 1, or 0.",
+		float64(min(c.Calls.InFlight(pb.Maintenance_Defragment_FullMethodName), 1)))
+
 	c.collectStore(gauge, counter)
 
 	memory := c.from.Budget.Stats()
@@ -138,6 +143,10 @@ func (c *collector) collectStore(gauge service.Gauge, counter func(name, help st
 	gauge("etcd_debugging_mvcc_current_revision", "The current revision of store.", float64(revision))
 	gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction in store.", float64(compacted))
 	gauge("etcd_debugging_auth_revision", "The current revision of auth store.", float64(s.Auth().Revision()))
+	for _, a := range s.Alarms() {
+		id, kind := strconv.FormatUint(a.GetMemberID(), 16), a.GetAlarm().String()
+		gauge("etcd_debugging_server_alarms", "1 for each alarm that is raised.", 1, "server_id", id, "alarm_type", kind)
+	}
 	counts := s.Counts()
 	counter("etcd_mvcc_range_total", "Total number of ranges seen by this member.", counts.Ranges)
 	counter("etcd_mvcc_put_total", "Total number of puts seen by this member.", counts.Puts)
