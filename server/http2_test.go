@@ -49,6 +49,7 @@ func call(t testing.TB, c *http.Client, base, method string, req, resp proto.Mes
 	}
 	r.Header.Set("Content-Type", "application/grpc")
 	r.Header.Set("TE", "trailers")
+	r.Header.Set("User-Agent", "grpc-go/1.86.0") // of the proxy's client
 	answer, err := c.Do(r)
 	if err != nil {
 		return err
@@ -95,6 +96,11 @@ func TestHTTP2ServesEverything(t *testing.T) {
 				b, err := io.ReadAll(resp.Body)
 				if err != nil || resp.StatusCode != 200 || resp.Proto != "HTTP/2.0" || !strings.Contains(string(b), want) {
 					t.Errorf("%s: %s %s %v, want something with %q", path, resp.Proto, resp.Status, err, want)
+				}
+			}
+			if tt.offers != nil { // a proxy may begin with a gRPC call
+				if err := call(t, c, tt.base, "/etcdserverpb.KV/Range", &pb.RangeRequest{Key: []byte("k")}, &pb.RangeResponse{}); err != nil {
+					t.Errorf("range by gRPC: %v", err)
 				}
 			}
 			get("/health", `"true"`)

@@ -24,7 +24,7 @@ type conn struct {
 	bytes      *ByteCounts
 	maxWrite   int // bytes written at a time; 0: any number
 	observer   atomic.Pointer[func(n int)]
-	outgoing   atomic.Pointer[outgoing] // nil unless the connection is only for gRPC
+	outgoing   atomic.Pointer[outgoing] // nil unless the client speaks only HTTP/2
 
 	// [RefusedStream] uses these fields to decide whether to close the connection.
 	callsBegun, callsEnded atomic.Int64            // gRPC calls, except watches and other long-lived streams
@@ -32,7 +32,7 @@ type conn struct {
 	bypass                 *atomic.Pointer[bypass] // of the [Splitter]; nil if the connection is not only for gRPC
 
 	// dropAck makes Read drop the client's first HTTP/2 SETTINGS acknowledgement, which
-	// answers the SETTINGS frame of beginsWithGRPC. Package http did not send that frame, and
+	// answers the SETTINGS frame of needsOnlyGRPC. Package http did not send that frame, and
 	// would close the connection on an unexpected acknowledgement.
 	dropAck   bool
 	frameLeft int // bytes until the next frame begins

@@ -13,7 +13,7 @@ import (
 
 const frameHeaderBytes = 9 // RFC 9113, section 4.1
 
-// outgoing follows the HTTP/2 frames that are written to a gRPC connection.
+// outgoing follows the HTTP/2 frames that are written to a connection.
 type outgoing struct {
 	wanted atomic.Bool // GoAway was called
 
@@ -43,7 +43,7 @@ func (o *outgoing) advance(b []byte) {
 	}
 }
 
-// writeFrames writes b to a gRPC connection, followed by GOAWAY if that is due.
+// writeFrames writes b to an HTTP/2 connection, followed by GOAWAY if that is due.
 func (c *conn) writeFrames(o *outgoing, b []byte) (n int, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -164,15 +164,15 @@ func (s *Splitter) identify(c net.Conn) (out *conn, to *Queue, err error) {
 	if !isHTTP2 || offersHTTP1(c) {
 		return out, s.HTTP, nil
 	}
-	frames, grpc, err := beginsWithGRPC(c, s.cfg.MaxStreams)
+	frames, grpc, err := needsOnlyGRPC(c, s.cfg.MaxStreams)
 	if err != nil {
 		out.setClosed()
 		return nil, nil, err
 	}
 	out.head = append(out.head, frames...)
+	out.outgoing.Store(new(outgoing))
 	if grpc {
 		out.bytes, out.maxWrite, out.bypass = s.cfg.GRPCBytes, 0, &s.bypass
-		out.outgoing.Store(new(outgoing))
 		return out, s.GRPC, nil
 	}
 	out.dropAck, out.frameLeft = true, len(preface)
