@@ -21,6 +21,7 @@ type Policy struct {
 	LeaderZones        []string // preferred zones of the leader, best first
 	VoterZones         []string // zones whose members may vote; empty means any
 	AllVote            bool     // every member counts as a requested voter; see requested.go
+	KeepLearners       bool     // RemoveTicks doesn't apply to a member that an operator has added as a learner
 
 	// Tick is the length of a tick. It is used only to print durations in messages. If it
 	// is 0, durations are printed in ticks.
@@ -55,6 +56,7 @@ func PolicyOf(p cluster.Policy, tick cluster.Duration) Policy {
 		LeaderZones:        p.LeaderZones,
 		VoterZones:         p.VoterZones,
 		AllVote:            p.AllVote,
+		KeepLearners:       p.AllVote && p.RemoveAfter == 0, // as in etcd, unless the operator has set a time
 		Tick:               tick,
 	}
 }

@@ -44,6 +44,28 @@ func TestPolicyOf(t *testing.T) {
 	}
 }
 
+// etcd never removes a learner, so one that is down over a weekend must be able to return.
+func TestAddedLearnerStaysUnlessRemoveAfterIsSet(t *testing.T) {
+	const hour = cluster.Duration(time.Hour)
+	learner := cluster.Member{ID: 2, Name: "b", Role: cluster.Learner, Wanted: cluster.Learner}
+	s := State{Leader: 1, Members: []MemberState{
+		{Member: cluster.Member{ID: 1, Name: "a", Role: cluster.Voter}, Active: true, ActiveTicks: 10, CaughtUp: true},
+		{Member: learner, SilentTicks: 72},
+	}}
+	for _, c := range []struct {
+		p       cluster.Policy
+		removed int
+	}{
+		{cluster.Policy{AllVote: true}, 0},
+		{cluster.Policy{AllVote: true, RemoveAfter: 24 * hour}, 1},
+		{cluster.Policy{}, 1},
+	} {
+		if change, _ := Plan(s, PolicyOf(c.p, hour)); len(change.Remove) != c.removed {
+			t.Errorf("%+v: the change is %+v", c.p, change)
+		}
+	}
+}
+
 // TestGrowsToTarget: when all are well, a cluster of any size founded by any
 // number ends at its target, two founders without a third member excepted.
 func TestGrowsToTarget(t *testing.T) {

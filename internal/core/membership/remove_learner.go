@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 )
@@ -30,7 +31,12 @@ func (v *view) removeDead() (Change, Why) {
 }
 
 func (v *view) silentTooLong(m MemberState) bool {
-	return !m.Active && v.policy.RemoveTicks > 0 && m.SilentTicks >= v.policy.RemoveTicks
+	return !m.Active && v.isRemovable(m) && m.SilentTicks >= v.policy.RemoveTicks
+}
+
+// isRemovable reports whether the policy limits how long m may be silent.
+func (v *view) isRemovable(m MemberState) bool {
+	return v.policy.RemoveTicks > 0 && (!v.policy.KeepLearners || m.Member.Wanted != cluster.Learner)
 }
 
 // lacksVoter reports whether a voter is unresponsive, or fewer than Policy.MinCopies voters store data. Unresponsive

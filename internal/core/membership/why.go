@@ -104,7 +104,7 @@ func (v *view) whyNotReady(m MemberState) event.Reason {
 		return diagnose.NotActiveReplaced(who, v.absence(m), namesake.Member.PeerAddr, m.Member.ID)
 	case m.Unseen && v.policy.LearnerExpiryTicks > 0:
 		return diagnose.NotActiveNew(who, v.span(v.policy.LearnerExpiryTicks), restartAdvice(m), v.nameOrID(m))
-	case v.policy.RemoveTicks > 0 && !v.lacksVoter() && !v.keptAsStandby(m):
+	case v.isRemovable(m) && !v.lacksVoter() && !v.keptAsStandby(m):
 		return diagnose.NotActiveOld(who, v.absence(m), v.span(v.policy.RemoveTicks), restartAdvice(m), v.nameOrID(m))
 	}
 	return diagnose.NotActive(v.label(m), v.absence(m), restartAdvice(m), v.nameOrID(m))
