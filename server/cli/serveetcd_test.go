@@ -43,7 +43,7 @@ func TestClusterByEtcdsFlags(t *testing.T) {
 		founders := "--initial-cluster=" + strings.Join(list[:3], ",")
 		first := member(0, founders)
 		member(1, founders)
-		member(2, founders)
+		third := member(2, founders)
 		app := ca.Issue("app", -time.Hour, time.Hour)
 		ask := func(i int, args ...string) []string {
 			return append(args, "--endpoint", client[i], "--cacert", ca.File, "--cert", app.Cert, "--key", app.Key)
@@ -58,6 +58,10 @@ func TestClusterByEtcdsFlags(t *testing.T) {
 		awaitOutput(t, peer[3], ask(0, "approve", peer[3])...)
 		fourth := member(3, "--initial-cluster="+strings.Join(list, ","), "--initial-cluster-state=existing")
 		awaitOutput(t, "b", ask(3, "get", "a")...)
+		awaitOutput(t, "has left the cluster", ask(2, "leave")...)
+		if code := third.wait(); code != cmdline.ExitOK { // as etcd, so that Restart=on-failure doesn't start it again
+			t.Errorf("a removed member: exit %d, %s", code, third.stderr.String())
+		}
 		fourth.signals <- os.Interrupt
 		if code := fourth.wait(); code != cmdline.ExitOK || !strings.Contains(fourth.stderr.String(), "waits for a cluster") {
 			t.Fatalf("exit %d, %s", code, fourth.stderr.String())

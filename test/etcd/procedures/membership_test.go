@@ -35,8 +35,8 @@ func growAndShrink(join func(through, added *member) *member) func(*cluster) {
 		leader := c.leader(c.members...)
 		two := without(c.members, leader)
 		two[0].remove(leader)
-		if code, want := leader.awaitExit(), map[bool]int{true: 3, false: 0}[c.isMuster()]; code != want {
-			c.Errorf("the removed member ended with code %d, want %d", code, want)
+		if code := leader.awaitExit(); code != 0 {
+			c.Errorf("the removed member ended with code %d, want 0", code)
 		}
 		c.expectCluster(two...)
 
