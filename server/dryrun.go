@@ -59,7 +59,7 @@ func tryBind(a *net.TCPAddr) error {
 	if err != nil {
 		return err
 	}
-	defer syscall.Close(fd) //nolint:errcheck // nothing was sent
+	defer func() { _ = syscall.Close(fd) }() // nothing was sent
 	// With SO_REUSEADDR, a member that starts at this moment can still listen at a.
 	return cmp.Or(syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1), syscall.Bind(fd, sockaddr))
 }
