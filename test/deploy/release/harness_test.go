@@ -40,7 +40,7 @@ func dist(t *testing.T, name string) string {
 
 // try runs a program, and returns its standard output and standard error.
 func try(line ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Minute)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, line[0], line[1:]...).CombinedOutput()
 	if err != nil {

@@ -35,16 +35,18 @@ func boot(t *testing.T, name string) machine {
 	t.Helper()
 	root := "/run/" + name
 	run(t, "sh", "-ec", `mkdir "$0"; cd "$0"
-		for dir in usr var/lib/dpkg; do
-			mkdir -p $dir "$0.upper/$dir" "$0.work/$dir"
-			mount -t overlay -o "lowerdir=/$dir,upperdir=$0.upper/$dir,workdir=$0.work/$dir" none $dir
-		done
+		mkdir -p usr "$0.upper" "$0.work" var/lib/dpkg/info var/lib/dpkg/updates
+		mount -t overlay -o "lowerdir=/usr,upperdir=$0.upper,workdir=$0.work" none usr
+		# dpkg would take seconds to read the host's database. It needs only the dependency, and an owner of the link /lib.
+		printf '%s\n' 'Package: passwd' 'Status: install ok installed' 'Version: 1' 'Architecture: all' \
+			'Maintainer: none' 'Description: none' >var/lib/dpkg/status
+		echo /lib >var/lib/dpkg/info/passwd.list
 		mount -t tmpfs -o mode=755 none usr/local
 		mkdir -p etc/systemd/system usr/local/bin var/log var/tmp
 		for dir in bin sbin lib lib64; do ln -s usr/$dir $dir; done
 		cp /usr/share/base-passwd/passwd.master etc/passwd
 		cp /usr/share/base-passwd/group.master etc/group
-		rm -f var/lib/dpkg/statoverride var/lib/dpkg/triggers/File usr/sbin/policy-rc.d
+		rm -f usr/sbin/policy-rc.d
 		systemd-id128 new >etc/machine-id`, root)
 	nspawn := background(t, inCgroup("/sys/fs/cgroup/"+name, "systemd-nspawn", "--register=no", "--keep-unit", "--link-journal=no",
 		"--resolv-conf=off", "--directory", root, "--bind-ro", dist(t, ".")+":/dist", "--boot", "systemd.unit=sysinit.target")...)
