@@ -229,6 +229,8 @@ func TestAllAdviceIsFollowed(t *testing.T) {
 
 // followedElsewhere maps the directory and name of a test to the advice that it follows.
 var followedElsewhere = map[string]string{
+	"server/cli/advice TestCheck": "NotChecked NoLeaderResponds MemberSilent MemberBehind NotConnected ChangePlanned " +
+		"NeededForQuorum NeededForCopies NeededForData",
 	"test/scenario TestRestoredNodeAwaitsASecondVoter": "WritesAwaitVoter",
 	"internal/core/membership TestAdviceEndsShortWaits": "Next Stopping AwaitVoters NoQuorum NoLeaderMembership " +
 		"ChangePending NoStandbyStop WouldLoseQuorumStop IsLeader",

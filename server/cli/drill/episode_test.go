@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // action is a fault, or a step of an operator.
@@ -51,6 +52,10 @@ func (r *run) playEpisode(actions ...action) {
 	if e.hasWitness() && len(actions) > 1 && slices.ContainsFunc(actions, func(a action) bool { return a.kind == destructive }) {
 		e.mayLoseWrites.Store(true)
 	}
+	stopWatching := func() {}
+	if actions[0].kind != alone { // such an action may count requests and connections
+		_, stopWatching = wait.Go(r.ctx, r.watchVerdicts)
+	}
 	var playing sync.WaitGroup
 	for _, a := range actions {
 		d := r.dice.split()
@@ -62,6 +67,7 @@ func (r *run) playEpisode(actions ...action) {
 	}
 	playing.Wait()
 	e.heal()
+	stopWatching()
 	if d := time.Duration(e.scrubWithin.Load()); d > 0 && e.ctx.Err() == nil {
 		e.sleepQuietly(d)
 		e.heal()

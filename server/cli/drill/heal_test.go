@@ -75,7 +75,7 @@ func (e *episode) heal() {
 }
 
 // checkHealthy returns an error unless the cluster has exactly the wanted members, each of them takes a
-// write, the record has caught up, and no move between regions is unfinished.
+// write, the record has caught up, no move between regions is unfinished, and `muster check` says yes.
 func (e *episode) checkHealthy(ctx context.Context) error {
 	members := e.everyone()
 	for _, m := range members {
@@ -98,7 +98,7 @@ func (e *episode) checkHealthy(ctx context.Context) error {
 			return fmt.Errorf("put at %s: %w", m.Name, err)
 		}
 	}
-	return errors.Join(e.awaitRecord(ctx), e.checkVotes())
+	return errors.Join(e.awaitRecord(ctx), e.checkVotes(), e.check(ctx, e.leader()))
 }
 
 // awaitRecord waits until the watches have delivered all revisions that the clients have heard of.

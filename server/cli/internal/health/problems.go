@@ -92,11 +92,17 @@ func (s *Sample) reports() (all []report) {
 			add(0, diagnose.About(m.ID, m.PeerAddr, r))
 		}
 	}
-	// A member reports a broken connection only after some seconds, but an election needs it at once.
+	// A member reports a broken connection only after some seconds, but an election needs it at once. A contact
+	// covers both directions, so it is enough that one of the two members reports it.
+	inContact := func(a, b cluster.NodeID) bool {
+		return slices.ContainsFunc(survey.Members, func(m event.MemberReport) bool {
+			return m.ID == a && slices.Contains(m.Contacts, b) || m.ID == b && slices.Contains(m.Contacts, a)
+		})
+	}
 	for _, m := range survey.Members {
 		for _, peer := range s.Cluster.Members {
 			voters := s.member(m.ID).Role == cluster.Voter && peer.Role == cluster.Voter
-			if voters && m.Err == "" && peer.Err == "" && peer.ID != m.ID && !slices.Contains(m.Contacts, peer.ID) {
+			if voters && m.Err == "" && peer.Err == "" && peer.ID != m.ID && !inContact(m.ID, peer.ID) {
 				add(m.ID, diagnose.About(peer.ID, peer.PeerAddr, diagnose.NotConnected(m.Name, peer.Name)))
 			}
 		}
