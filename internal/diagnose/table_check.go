@@ -15,8 +15,8 @@ var (
 		"{member} does not respond: {cause}", "start it if it is down; otherwise run `muster why`")
 	MemberBehind = reason[func(member, lag string) Reason]("member_behind",
 		"{member} has not caught up: it {lag}", checkAgain)
-	NotConnected = reason[func(from, to string) Reason]("not_connected",
-		"{from} is not connected to {to}", checkAgain)
+	NotConnected = reason[func(member string) Reason]("not_connected",
+		"there is no connection with {member}", checkAgain)
 	ChangePlanned = reason[func(change string) Reason]("change_planned",
 		"the leader has yet to make a change: {change}", checkAgain)
 	NeededForQuorum = reason[func(member string, working, voters, quorum int) Reason]("member_needed",

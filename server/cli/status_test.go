@@ -169,3 +169,26 @@ func TestTextOfOtherUsersIsEscaped(t *testing.T) {
 		}
 	}
 }
+
+// A member of release 0.6.0 sends no severities, no contacts and no reasons with its status. The check has to pass
+// before such a member is upgraded.
+func TestCheckOfThePreviousRelease(t *testing.T) {
+	const members = `"members":[
+{"id":"0000000000000001","name":"a","role":"voter","leader":true,"term":3,"match":12,"committed":12,"applied":12},
+{"id":"0000000000000002","name":"b","role":"voter","term":3,"match":12,"committed":12,"applied":12},
+{"id":"0000000000000003","name":"c","role":"voter","term":3,"match":12,"committed":12,"applied":12}]}`
+	e := answering(t, map[string]string{
+		"GET /v1/status?cluster=1": `{"cluster_id":"00000000000000090000000000000000","leader":"0000000000000001","term":3,
+"from":"0000000000000001",` + members,
+		"GET /v1/status": "{" + members,
+		"GET /v1/plan":   `{"before":{"voters":3,"quorum":2,"active":3}}`,
+		"GET /v1/why?cluster=1": `{"id":"0000000000000001","reasons":[{"code":"join_open","text":"anyone can join"}],
+"survey":{"members":[{"id":"0000000000000002","name":"b"},{"id":"0000000000000003","name":"c"}]}}`,
+	})
+	for flag, want := range map[string]string{"--wait=0s": "the cluster is whole\n", "--can-stop": "a may be stopped now\n"} {
+		want = "warning  anyone can join (reported by a)\n" + want
+		if code, out, stderr := runMuster(nil, "check", flag, "--endpoint", e); code != cmdline.ExitOK || out != want {
+			t.Errorf("%s: exit %d\n%s%s\nwant\n%s", flag, code, out, stderr, want)
+		}
+	}
+}

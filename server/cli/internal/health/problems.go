@@ -94,8 +94,9 @@ func (s *Sample) reports() (all []report) {
 	}
 	// A member reports a broken connection only after some seconds, but an election needs it at once. A contact
 	// covers both directions, so it is enough that one of the two members reports it.
+	noContacts := s.member(s.why.ID).Reasons == nil // the survey is from release 0.6.0, which lists none
 	inContact := func(a, b cluster.NodeID) bool {
-		return slices.ContainsFunc(survey.Members, func(m event.MemberReport) bool {
+		return noContacts || slices.ContainsFunc(survey.Members, func(m event.MemberReport) bool {
 			return m.ID == a && slices.Contains(m.Contacts, b) || m.ID == b && slices.Contains(m.Contacts, a)
 		})
 	}
@@ -103,7 +104,7 @@ func (s *Sample) reports() (all []report) {
 		for _, peer := range s.Cluster.Members {
 			voters := s.member(m.ID).Role == cluster.Voter && peer.Role == cluster.Voter
 			if voters && m.Err == "" && peer.Err == "" && peer.ID != m.ID && !inContact(m.ID, peer.ID) {
-				add(m.ID, diagnose.About(peer.ID, peer.PeerAddr, diagnose.NotConnected(m.Name, peer.Name)))
+				add(m.ID, diagnose.About(peer.ID, peer.PeerAddr, diagnose.NotConnected(peer.Name)))
 			}
 		}
 	}
