@@ -66,6 +66,9 @@ func (h *Handler) setPolicy(ctx context.Context, r *http.Request) (any, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
 	}
+	if h.hasPolicy(ctx, edit.Settings) {
+		return Done{Done: "the policy has these settings already", Warning: copiesWarning(h.node.Status().Members, policy)}, nil
+	}
 	if err := h.node.SetPolicy(ctx, edit.Settings, edit.Why); err != nil {
 		return nil, fmt.Errorf("change the policy: %w", err)
 	}
@@ -74,6 +77,16 @@ func (h *Handler) setPolicy(ctx context.Context, r *http.Request) (any, error) {
 		text += "; `muster plan` shows the votes that still have to move, and what they wait for"
 	}
 	return Done{Done: text, Warning: copiesWarning(h.node.Status().Members, policy)}, nil
+}
+
+// hasPolicy reports whether the cluster is known to have these settings now, so that no change needs to be logged.
+func (h *Handler) hasPolicy(ctx context.Context, settings map[string]string) bool {
+	// While the cluster refuses writes, ReadIndex may block.
+	if st := h.node.Status(); !st.Policy.Has(settings) || st.Degraded != nil && st.Degraded.Refused {
+		return false
+	}
+	_, err := h.node.ReadIndex(ctx)
+	return err == nil && h.node.Status().Policy.Has(settings)
 }
 
 // copiesWarning returns a warning if there are too few members for the setting min-copies, and otherwise "".

@@ -22,6 +22,7 @@ type Trust struct {
 	Authorities []Authority     `json:"authorities"` // newest first; two between a rotation and a retirement
 	Tokens      []pki.TokenInfo `json:"tokens"`      // oldest first
 	Rotation    *Rotation       `json:"rotation,omitempty"`
+	Version     uint64          `json:"version,omitempty"` // see [pki.Trust]; release 0.6.0 doesn't report it
 }
 
 // Rotation describes an unfinished replacement of the authority. Release 0.6.0 doesn't report it.
@@ -69,6 +70,7 @@ func (c *Client) Trust(ctx context.Context) (Trust, error) { return Get[Trust](c
 func trust(ctx context.Context, _ *http.Request, a *private.Authority) (any, error) {
 	t, err := a.Sync(ctx)
 	out := describeTrust(t)
+	out.Version = t.Version
 	if len(t.Authorities) > 1 {
 		out.Rotation = new(Rotation)
 		if err := a.Keyring.CheckRetire(); err != nil {

@@ -217,6 +217,12 @@ func (p Policy) Edited(edits map[string]string) (Policy, error) {
 	return p, errors.Join(faults...)
 }
 
+// Has reports whether the edits are valid, and would leave p as it is.
+func (p Policy) Has(edits map[string]string) bool {
+	next, err := p.Edited(edits)
+	return err == nil && !slices.ContainsFunc(PolicyKeys(), func(key string) bool { return next.Get(key) != p.Get(key) })
+}
+
 // Or returns a copy of p in which every unset field has the value from o.
 func (p Policy) Or(o Policy) Policy {
 	for _, key := range PolicyKeys() {

@@ -33,6 +33,7 @@ type Status struct {
 	MinCopies int `json:"min_copies,omitempty"`
 
 	Announced []Announced `json:"announced,omitempty"` // members announced but not joined yet; sorted by ID
+	Removed   []Tombstone `json:"removed,omitempty"`   // members that were removed; sorted by ID
 	Features  Features    `json:"features,omitempty"`  // the features that the cluster requires
 	Degraded  *Degraded   `json:"degraded,omitempty"`  // nil unless writes are on fewer disks than usual, or are refused
 

@@ -28,7 +28,7 @@ func TestAShorterRetentionShowsWhatExpiresAndSparesHolds(t *testing.T) {
 		o.try(cmdline.ExitOK, "backup hold early --at "+instant(), "revision 2 is held")
 		o.try(cmdline.ExitOK, "put /a held")
 		o.try(cmdline.ExitOK, "backup hold before-upgrade", "revision 3 is held")
-		o.try(cmdline.ExitFailed, "backup hold before-upgrade", "already holds revision 3")
+		o.try(cmdline.ExitOK, "backup hold before-upgrade", "nothing was changed")
 		o.try(cmdline.ExitUsage, "backup hold now", "means a time")
 		for range 5 {
 			o.putAndBackUp("later", 25*time.Second)

@@ -180,7 +180,7 @@ func TestCertRevokeSaysOnlyWhatItHasDone(t *testing.T) {
 		n.ok("were obtained with it, and were revoked too", stolen, "cert", "revoke", stolen[3])
 		n.refused("was revoked", stolen...)
 		n.fails(cmdline.ExitFailed, "was revoked", stolen, "cert", "renew")
-		n.ok("of root was revoked", other, "cert", "revoke", stolen[3])
+		n.ok("was revoked earlier", other, "cert", "revoke", stolen[3])
 		n.ok("all client certificates", other, "cert", "revoke", "--all")
 		n.refused("was revoked", other...)
 		n.ok("n1", n.issue(t.TempDir(), "ann"), "members")
@@ -221,8 +221,8 @@ func TestCertClientWithoutAResponseChangesNothing(t *testing.T) {
 	if files, _ := os.ReadDir(dir); code != cmdline.ExitFailed || strings.Contains(stderr, "unknown") || len(files) > 0 {
 		t.Errorf("cert client: exit %d, %d files, %s", code, len(files), stderr)
 	}
-	if code, _, stderr := runMuster(nil, append([]string{"cert", "revoke", "--all"}, connect...)...); code != cmdline.ExitUnknown {
-		t.Errorf("cert revoke: exit %d, %s", code, stderr)
+	if code, _, stderr := runMuster(nil, append([]string{"cert", "rotate"}, connect...)...); code != cmdline.ExitUnknown {
+		t.Errorf("cert rotate: exit %d, %s", code, stderr)
 	}
 }
 

@@ -69,15 +69,15 @@ func execute(p *cmdline.Process, newRoot func(*cmdline.Process) *cobra.Command, 
 	if err == nil {
 		cmd, err = root.ExecuteContextC(ctx)
 	}
-	if err = out.Check(err); err == nil {
-		return cmdline.ExitOK
+	printer := cmdline.PrinterOf(cmd.Flags())
+	if err != nil && !parsed && ctx.Err() == nil { // otherwise the help could not be written
+		hint := fmt.Sprintf("Run `%s --help` for the usage.", cmd.CommandPath())
+		printer, err = cmdline.UsagePrinter(p.Out, args), &cmdline.ExitError{Err: err, Code: cmdline.ExitUsage, Hint: hint}
 	}
-	p.PrintError(err)
-	if parsed || cmdline.ExitCodeOf(err) == cmdline.ExitOutput {
-		return cmdline.ExitCodeOf(err)
+	if err = out.Check(printer.Finish(err)); err != nil {
+		p.PrintError(err)
 	}
-	fmt.Fprintf(p.Err, "Run `%s --help` for the usage.\n", cmd.CommandPath())
-	return cmdline.ExitUsage
+	return cmdline.ExitCodeOf(err)
 }
 
 // runAs executes a command line whose meaning depends on the name of the program. For

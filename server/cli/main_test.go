@@ -172,6 +172,7 @@ func TestEndpointsAreTriedInTurn(t *testing.T) {
 		live := answering(t, map[string]string{
 			"POST /v1/members/b/remove":  `{"done":"b was removed"}`,
 			"POST /v1/members/b/promote": `{"done":"b may vote"}`,
+			"GET /v1/status":             "{}",
 			"GET /v1/why?cluster=1":      `{"node":"a","cluster":"c","stage":"member"}`,
 		})
 		code, out, stderr := runCommand(t, nil, "remove", "b", "--endpoint", gone, "--endpoint", live)
@@ -194,12 +195,12 @@ func TestEndpointsAreTriedInTurn(t *testing.T) {
 }
 
 func TestUnknownOutcomeExits4(t *testing.T) {
-	e := answering(t, map[string]string{"POST /v1/transfer?to=b": `504|{"code":"unknown_outcome","error":"transfer: outcome unknown","outcome":"unknown"}`})
-	if code, _, stderr := runMuster(nil, "transfer", "b", "--endpoint", e); code != cmdline.ExitUnknown {
+	e := answering(t, map[string]string{"POST /v1/members/b/remove": `504|{"code":"unknown_outcome","error":"remove: outcome unknown","outcome":"unknown"}`})
+	if code, _, stderr := runMuster(nil, "remove", "b", "--endpoint", e); code != cmdline.ExitUnknown {
 		t.Errorf("told so: exit %d, %q", code, stderr)
 	}
 	// A connection that breaks after the request was sent.
-	code, _, stderr := runMuster(nil, "transfer", "--endpoint", serveHTTP(t, breakOff))
+	code, _, stderr := runMuster(nil, "remove", "b", "--endpoint", serveHTTP(t, breakOff))
 	if code != cmdline.ExitUnknown || !strings.Contains(stderr, "it is unknown whether") {
 		t.Errorf("broken off: exit %d, %q", code, stderr)
 	}
@@ -289,7 +290,7 @@ func TestKeys(t *testing.T) {
 		for _, tt := range []struct{ line, out, err string }{
 			{"put k v", "written at revision 7\n", ""},
 			{"put k -", "written at revision 99\n", ""},
-			{"put k v --output json", "{\n  \"revision\": 7\n}\n", ""},
+			{"put k v --output json", "{\n  \"revision\": 7,\n  \"changed\": true\n}\n", ""},
 			{"del k", "1 deleted\n", ""},
 			{"del k --prefix", "3 deleted\n", ""},
 			{"get none", "", "no such key\n"},

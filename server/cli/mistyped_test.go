@@ -15,7 +15,7 @@ import (
 )
 
 // allCommands returns every command, with those that package cobra adds, by its arguments.
-func allCommands(t *testing.T) map[string]*cobra.Command {
+func allCommands(t testing.TB) map[string]*cobra.Command {
 	root := rootCommand(&cmdline.Process{})
 	if _, err := checkCommand(root, nil); err != nil {
 		t.Fatal(err)

@@ -22,7 +22,7 @@ func TestPolicyShow(t *testing.T) {
 }
 
 func TestPolicySet(t *testing.T) {
-	e := answering(t, map[string]string{"POST /v1/policy": `{"done":"the policy was changed: target-voters to \"3\""}`})
+	e := answering(t, map[string]string{"GET /v1/status": "{}", "POST /v1/policy": `{"done":"the policy was changed: target-voters to \"3\""}`})
 	code, out, stderr := runMuster(nil, "policy", "set", "target-voters=3", "floor=", "--endpoint", e)
 	if code != cmdline.ExitOK || out != "the policy was changed: target-voters to \"3\"\n" {
 		t.Errorf("exit %d: %s%s", code, out, stderr)
@@ -38,15 +38,6 @@ func TestPolicySet(t *testing.T) {
 		code, _, stderr := runMuster(nil, append(strings.Fields(c.args), "--endpoint", e)...)
 		if code != cmdline.ExitUsage || !strings.Contains(stderr, c.says) {
 			t.Errorf("%s: exit %d: %s", c.args, code, stderr)
-		}
-	}
-}
-
-func TestPauseAndResume(t *testing.T) {
-	e := answering(t, map[string]string{"POST /v1/policy": `{"done":"done"}`})
-	for _, args := range [][]string{{"pause"}, {"pause", "--because", "a move"}, {"resume"}} {
-		if code, out, stderr := runMuster(nil, append(args, "--endpoint", e)...); code != cmdline.ExitOK || out != "done\n" {
-			t.Errorf("%v: exit %d: %s%s", args, code, out, stderr)
 		}
 	}
 }

@@ -22,7 +22,7 @@ func TestQuotaAndDuCommands(t *testing.T) {
 		o.try(cmdline.ExitUsage, "quota set /a", "--keys, --bytes or both")
 		o.try(cmdline.ExitUsage, "quota set /a --keys 0", "a limit above 0")
 		o.try(cmdline.ExitUsage, "quota set --keys 1 "+strings.Repeat("a", 257), "1 to 256 bytes")
-		o.try(cmdline.ExitFailed, "quota delete /a", "has no quota")
+		o.try(cmdline.ExitOK, "quota delete /a", "has no quota")
 
 		o.try(cmdline.ExitOK, "put "+prefix+"a 1")
 		o.try(cmdline.ExitOK, "quota set --keys 1 "+prefix, escaped, "100% is used")

@@ -86,6 +86,7 @@ func rootCommand(p *cmdline.Process) *cobra.Command {
 		}
 	}
 	root.AddCommand(exitCodesTopic(), manCommand())
+	eachCommand(root, declareChanges)
 	return root
 }
 
@@ -124,7 +125,8 @@ func runInDemo(ctx context.Context, out io.Writer, args []string) {
 	p := &cmdline.Process{In: strings.NewReader("-"), Out: out, Err: out}
 	root := rootCommand(p)
 	root.SetArgs(args)
-	if err := root.ExecuteContext(ctx); err != nil {
+	cmd, err := root.ExecuteContextC(ctx)
+	if err := cmdline.PrinterOf(cmd.Flags()).Finish(err); err != nil {
 		p.PrintError(err)
 	}
 }

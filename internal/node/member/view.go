@@ -89,6 +89,7 @@ func (m *Member) newView() *View {
 	}
 	if m.rep != nil {
 		v.Status = m.rep.Status()
+		v.Status.Removed = v.Membership.Removed
 		v.Why = slices.Concat(m.Snapshots.retention.why(), m.reform.why(), m.others.whyFoundedAgain(&v.Membership),
 			m.others.why(), m.rep.Why(), m.approvals.why(&v.Membership))
 		v.Election = m.rep.Election()

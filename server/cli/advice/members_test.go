@@ -179,11 +179,11 @@ var refusalAdvice = []adviceCase{
 	{"NotThere", "n1", func(w *world) { w.found("n1"); w.refused = "promote " + w.announce("n4").String() }, steps{
 		"start a node with that peer address": starts("n4"),
 	}},
-	{"NotLearner", "n1", func(w *world) { w.found("n1"); w.announce("n4"); w.join("n4"); w.refused = "promote n1" }, steps{
+	{"NotLearner", "n1", func(w *world) { w.found("n1"); w.announce("n4"); w.join("n4"); w.refused = "request-promotion n1" }, steps{
 		"muster members": func(w *world) {
 			for line := range strings.Lines(w.follow("n1", "muster members")) {
 				if strings.Contains(line, "learner") {
-					w.refused = "promote " + strings.Fields(line)[0]
+					w.refused = "request-promotion " + strings.Fields(line)[0]
 				}
 			}
 		},
@@ -193,7 +193,11 @@ var refusalAdvice = []adviceCase{
 		w.run("n1", "policy set target-voters=1")
 		w.announce("n4")
 		w.join("n4")
-		w.refused = "promote n4"
+		w.refused = "request-promotion n4"
+		w.run("n1", "promote n4")
+		if out := w.run("n1", "promote n4"); !strings.Contains(out, "nothing was changed") {
+			w.t.Errorf("muster promote: %s", out)
+		}
 	}, steps{
 		"muster why": func(w *world) {
 			w.refused = ""

@@ -36,6 +36,7 @@ import (
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/backupcmd"
+	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/clustercmd"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/recovercmd"
@@ -350,6 +351,13 @@ func (e allWhy) Error() (text string) {
 	return text
 }
 
+// requestPromotion returns a command that gets every refusal of the API. `muster promote` takes some for "already so".
+func requestPromotion(p *cmdline.Process) *cobra.Command {
+	return client.Command(p, &cobra.Command{Use: "request-promotion NAME"}, func(ctx context.Context, s *client.Session, args []string) error {
+		return s.PrintDone(s.Promote(ctx, args[0]))
+	})
+}
+
 // try runs a muster command with the given host as its endpoint.
 func (w *world) try(at, args string) (string, error) {
 	var out bytes.Buffer
@@ -365,7 +373,7 @@ func (w *world) try(at, args string) (string, error) {
 		clustercmd.Promote, clustercmd.Remove, clustercmd.Resume, clustercmd.Transfer,
 		clustercmd.Get, clustercmd.Put, clustercmd.Del, clustercmd.Alarm, clustercmd.Compact, clustercmd.Auth, clustercmd.Role, clustercmd.User,
 		recovercmd.AbandonGenesis, recovercmd.Recover, backupcmd.Restore, backupcmd.Snapshot,
-		backupcmd.Backup, clustercmd.Cert, clustercmd.Token, clustercmd.Quota,
+		backupcmd.Backup, clustercmd.Cert, clustercmd.Token, clustercmd.Quota, requestPromotion,
 	} {
 		cmd := command(p)
 		root.AddCommand(cmd)
@@ -376,7 +384,10 @@ func (w *world) try(at, args string) (string, error) {
 	root.SetArgs(strings.Fields(args))
 	root.SetOut(&out)
 	var err error
-	execute := func() { err = root.ExecuteContext(w.t.Context()) }
+	execute := func() {
+		cmd, failure := root.ExecuteContextC(w.t.Context())
+		err = cmdline.PrinterOf(cmd.Flags()).Finish(failure)
+	}
 	if strings.HasPrefix(args, "recover quorum") {
 		w.await(execute) // it waits for a restart
 	} else {

@@ -5,9 +5,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/founding"
+	"github.com/musterhq/muster/server/internal/service/backups"
 )
 
 // Backup returns the command `muster backup`.
@@ -53,7 +56,13 @@ func offCommand(p *cmdline.Process) *cobra.Command {
 	return client.ServerCommand(p, &cobra.Command{
 		Use: "off", Short: "Stop taking backups; the files on the target stay",
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
-		return s.PrintDone(s.Backups().Off(ctx))
+		before, err := s.Current(ctx, s.Backups().Status)
+		if err != nil {
+			return err
+		}
+		done, err := s.Backups().Off(ctx)
+		s.AlreadySo(err == nil && !before.On && countProblems(before, reasoncode.BackupNotResumed) == 0, "backups were off already")
+		return s.PrintDone(done, err)
 	})
 }
 
@@ -61,8 +70,24 @@ func dismissCommand(p *cmdline.Process) *cobra.Command {
 	return client.ServerCommand(p, &cobra.Command{
 		Use: "dismiss", Short: "Stop reporting the files that are now known to be damaged or missing",
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
-		return s.PrintDone(s.Backups().Dismiss(ctx))
+		reports := func(ctx context.Context) (int, error) {
+			st, err := s.Current(ctx, s.Backups().Status)
+			return countProblems(st, reasoncode.BackupDamaged), err
+		}
+		done, err := s.Compare(ctx, reports, s.Backups().Dismiss, "")
+		s.AlreadySo(s.Unchanged, "%s", done.Done) // the member says whether a lost hold is still reported
+		return s.PrintDone(done, err)
 	})
+}
+
+// countProblems returns the number of problems of the backups that have this code.
+func countProblems(st backups.Status, code string) (n int) {
+	for _, problem := range st.Problems {
+		if problem.Code == code {
+			n++
+		}
+	}
+	return n
 }
 
 func startEmptyCommand(p *cmdline.Process) *cobra.Command {
@@ -78,7 +103,9 @@ Run the command once, for any node that waits. The order is a file on the target
 node that doesn't see the same target keeps waiting. It ends after an hour, or when the
 new cluster begins its backups. No backups are deleted.`,
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
-		return s.PrintDone(s.Backups().Admin.Post(ctx, "/v1/backup/start-empty", request))
+		started, err := admin.Post[founding.StartedEmpty](ctx, &s.Client.Client, "/v1/backup/start-empty", request)
+		s.Unchanged = !started.Changed
+		return s.PrintDone(started.Done, err)
 	})
 	cmd.Flags().BoolVar(&request.IgnoreBackups, "ignore-backups", false, "start without the data of the backups on the target")
 	return cmd

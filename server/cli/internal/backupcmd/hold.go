@@ -1,13 +1,16 @@
 package backupcmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"slices"
 
 	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/archive"
@@ -30,9 +33,12 @@ holds an earlier moment, which it first restores in a scratch directory.`,
 		if err := backups.CheckHoldName(h.Name); err != nil {
 			return cmdline.Usagef("%w", err)
 		}
-		var err error
+		old, err := findHold(ctx, s, h.Name)
+		if err != nil {
+			return err
+		}
 		if len(source.MomentFlags()) == 0 {
-			err = backUpForHold(ctx, p, s, h.Name)
+			err = backUpForHold(ctx, p, s, old)
 		} else {
 			err = cmdline.Interruptible(ctx, func(ctx context.Context) error { return source.Locate(ctx, s, &h) })
 		}
@@ -45,6 +51,8 @@ holds an earlier moment, which it first restores in a scratch directory.`,
 		if err != nil {
 			return err
 		}
+		s.AlreadySo(old != nil && old.Position == held.Position, "%s", held.Done)
+		held.Done = cmp.Or(s.Already, held.Done)
 		if held.Warning != "" {
 			cmdline.Printf(p.Err, "warning: %s\n", held.Warning)
 		}
@@ -54,22 +62,31 @@ holds an earlier moment, which it first restores in a scratch directory.`,
 	})
 }
 
-// backUpForHold takes a full backup for a new hold, which is a named restore point that doesn't expire. It returns an
-// error if a hold with that name exists.
-func backUpForHold(ctx context.Context, p *cmdline.Process, s *client.Session, name string) error {
-	st, err := s.BackupStatus(ctx)
-	if err != nil {
-		return err
-	}
+// findHold returns the cluster's hold with this name, or nil.
+func findHold(ctx context.Context, s *client.Session, name string) (*archive.Hold, error) {
+	st, err := s.Current(ctx, s.Backups().Status)
 	if i := slices.IndexFunc(st.Holds, func(h archive.Hold) bool { return h.Name == name }); i >= 0 {
-		return cmdline.WithHint(fmt.Errorf("%s already holds revision %d", name, st.Holds[i].Revision),
-			"Choose another name, or run: muster backup release "+name)
+		return &st.Holds[i], nil
+	}
+	return nil, err
+}
+
+// backUpForHold takes a full backup for a hold, which is a named restore point that doesn't expire. old is the hold that
+// has the name now, or nil. If keys have changed since old, the hold would be refused, so no backup is taken.
+func backUpForHold(ctx context.Context, p *cmdline.Process, s *client.Session, old *archive.Hold) error {
+	if old != nil {
+		conn := s.Conn()
+		defer conn.Close()
+		if now, _ := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}); now.GetHeader().GetRevision() > old.Revision {
+			return cmdline.WithHint(fmt.Errorf("%s already holds revision %d", old.Name, old.Revision),
+				"Choose another name, or run: muster backup release "+old.Name)
+		}
 	}
 	request, err := s.WithTimeout(ctx, s.Backups().Now)
 	if err != nil {
 		return err
 	}
-	st, err = awaitJob(ctx, p, s, request, func(st backups.Status) backups.Job { return st.NowJob })
+	st, err := awaitJob(ctx, p, s, request, func(st backups.Status) backups.Job { return st.NowJob })
 	if err == nil && st.NowJob.Error != "" {
 		err = fmt.Errorf("nothing is held, because the backup failed: %s", st.NowJob.Error)
 	}
@@ -80,6 +97,13 @@ func releaseCommand(p *cmdline.Process) *cobra.Command {
 	return client.ServerCommand(p, &cobra.Command{
 		Use: "release NAME", Short: "End a hold, so that its files can expire",
 	}, func(ctx context.Context, s *client.Session, args []string) error {
-		return s.PrintDone(s.Backups().Release(ctx, args[0]))
+		before, err := s.Current(ctx, s.Backups().Status)
+		if err != nil {
+			return err
+		}
+		done, err := s.Backups().Release(ctx, args[0])
+		held := slices.ContainsFunc(before.Holds, func(h archive.Hold) bool { return h.Name == args[0] })
+		s.AlreadySo(before.On && !held && client.Refused(err, admin.CodeRefused), "there is no hold %q", args[0])
+		return s.PrintDone(done, err)
 	})
 }

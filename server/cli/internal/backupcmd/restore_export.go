@@ -47,6 +47,7 @@ and values. If the command is interrupted, repeat it.`,
 		if err != nil {
 			return err
 		}
+		out.Unchanged = r.Unchanged
 		return out.Print(r, func(w io.Writer) { printExport(w, dir, &r) })
 	})
 }

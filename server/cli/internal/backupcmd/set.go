@@ -1,6 +1,7 @@
 package backupcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -54,7 +55,7 @@ Using --separate-directories or --s3-path-style=false
 		if err := f.parse(); err != nil {
 			return cmdline.Usagef("%w", err)
 		}
-		st, err := s.BackupStatus(ctx)
+		st, err := s.Current(ctx, s.Backups().Status)
 		if err != nil {
 			return err
 		}
@@ -62,13 +63,17 @@ Using --separate-directories or --s3-path-style=false
 		if err != nil {
 			return err
 		}
-		result := setResult{previous: st.Settings, DryRun: *dryRun}
+		// The request also takes the settings over from the members' configuration, and its choice of encryption may end a problem.
+		resolves := st.Configured || cmd.Flags().Changed("encrypt-to") && len(st.Problems) > 0
+		s.AlreadySo(st.On && !resolves && change.Settings.Equal(st.Settings), "backups have these settings already")
+		result := setResult{previous: st.Settings, dryRun: *dryRun}
 		result.Expires, err = previewExpiry(ctx, s, st, change.Settings)
 		if *dryRun {
 			if err != nil {
 				return err
 			}
-			result.Changed = backups.Changed{Done: "nothing was changed; the settings would be these", Settings: change.Settings}
+			s.DryRun = true
+			result.Changed = backups.Changed{Done: cmp.Or(s.Already, "nothing was changed; the settings would be these"), Settings: change.Settings}
 			return s.Print(result, result.print)
 		}
 		if err != nil { // the settings can be changed while the target is down
@@ -91,6 +96,7 @@ Using --separate-directories or --s3-path-style=false
 			return errors.New("backups are set, but the member runs release 0.6.0, which has no --separate-directories; " +
 				"upgrade all members, and repeat the command")
 		}
+		changed.Done = cmp.Or(s.Already, changed.Done)
 		result.Changed = changed
 		return s.Print(result, result.print)
 	})

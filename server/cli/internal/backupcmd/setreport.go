@@ -17,10 +17,10 @@ import (
 // setResult is the result of `muster backup set`.
 type setResult struct {
 	backups.Changed
-	DryRun  bool             `json:"dry_run,omitempty"`
 	Expires *backups.Preview `json:"expires,omitempty"` // nil: the retention stays as it is
 
 	previous backups.Settings
+	dryRun   bool
 }
 
 // previewExpiry predicts which backups the new settings would delete. It returns nil if the retention is unchanged.
@@ -94,7 +94,7 @@ func (r setResult) print(w io.Writer) {
 		fmt.Fprintln(w)
 		cmdline.Table(w, []string{"EXPIRING FULL BACKUP", "REVISION", "SIZE"}, rows)
 	}
-	if !r.DryRun && p.GraceLeft > 0 && r.previous.Keep != r.Settings.Keep {
+	if !r.dryRun && p.GraceLeft > 0 && r.previous.Keep != r.Settings.Keep {
 		cmdline.Printf(w, "\nTo keep them, run before then: muster backup set --keep %s\n", wording.ShellQuote(r.previous.Keep))
 	}
 }

@@ -22,7 +22,7 @@ import (
 var errNotTyped = errors.New("the snapshot is of a state machine that doesn't use package typed, so only its program can read it")
 
 func printCommand(p *cmdline.Process) *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "print FILE|DIR",
 		Short: "Print the state of a program that uses package typed, as JSON",
 		Long: `Verify a snapshot of a Go program that uses package typed, and print its state as JSON.
@@ -43,6 +43,8 @@ newest snapshot. Later commands are in the log, and are not in the output.`,
 			})
 		},
 	}
+	cmdline.NewPrinter(p.Out, cmd.Flags()) // for errors: the state is JSON in any case
+	return cmd
 }
 
 // printFile prints the state in a snapshot file that Node.Backup wrote.

@@ -3,6 +3,7 @@ package backupcmd
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -123,11 +124,10 @@ func describeStep(s *undo.Step) string {
 func (u *undoRun) printResult() error {
 	w, r := bufio.NewWriter(u.session), &u.report
 	r.Compared, r.Plan = u.plan.Revision, u.plan.Counts
+	u.session.DryRun, u.session.Unchanged = u.dryRun, r.Plan.Writes() == 0 || r.Applied && r.Written == 0
 	switch {
 	case u.session.JSON():
-		if err := u.writeJSON(w); err != nil {
-			return err
-		}
+		return cmp.Or(u.writeJSON(w), w.Flush())
 	case r.Plan == undo.Counts{} && u.key != "":
 		fmt.Fprintf(w, "\nThere is nothing to change: the key %q exists neither now nor at that moment.\n", u.key)
 	case r.Plan == undo.Counts{} && !u.all: // probably a mistyped prefix
@@ -202,6 +202,6 @@ func (u *undoRun) writeJSON(w io.Writer) error {
 		}))
 		separator = ","
 	})
-	fmt.Fprintf(w, "\n  ],\n  \"more\": %t\n}\n", hidden > 0)
+	u.session.Hold(fmt.Appendf(nil, "\n  ],\n  \"more\": %t\n}", hidden > 0))
 	return err
 }

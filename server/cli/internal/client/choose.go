@@ -108,7 +108,7 @@ func (c *Client) probe(ctx context.Context, endpoint string, responded func()) (
 		}
 	}
 	// Check the quorum with a linearizable read, because a member keeps reporting a stopped leader for some time.
-	req, reqErr := http.NewRequestWithContext(ctx, http.MethodGet, address.URL(endpoint)+"/readyz/linearizable_read", nil)
+	req, reqErr := http.NewRequestWithContext(ctx, http.MethodGet, address.URL(endpoint)+quorumPath, nil)
 	if reqErr != nil {
 		return unreachable, reqErr
 	}

@@ -170,7 +170,7 @@ func (c *Client) do(req *http.Request) (*http.Response, error) {
 
 // send sends req to endpoint. A request under /v1/ is sent only to a member of a supported release.
 func (c *Client) send(endpoint string, req *http.Request) (*http.Response, error) {
-	if strings.HasPrefix(req.URL.Path, "/v1/") {
+	if strings.HasPrefix(req.URL.Path, "/v1/") || req.URL.Path == quorumPath {
 		if err := c.checkRelease(req.Context(), endpoint); err != nil {
 			return nil, err
 		}

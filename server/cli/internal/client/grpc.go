@@ -85,10 +85,13 @@ func (e statusError) Error() string {
 
 func (e statusError) Unwrap() error { return e.error }
 
+// ErrNoUser is the error of a request that needs a login, and was sent without one.
+var ErrNoUser = errors.New("authentication is enabled, and no user was given")
+
 // ReadError converts the gRPC error of a request that has changed nothing into an error to show to the user.
 func ReadError(err error) error {
 	if errors.Is(err, rpctypes.ErrGRPCUserEmpty) {
-		return cmdline.WithHint(errors.New("authentication is enabled, and no user was given"), "Use --user NAME, or set MUSTER_USER.")
+		return cmdline.WithHint(ErrNoUser, "Use --user NAME, or set MUSTER_USER.")
 	}
 	return statusError{err}
 }

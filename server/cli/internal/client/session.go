@@ -121,9 +121,12 @@ func (s *Session) withReasons(ctx context.Context, err error) error {
 	return cmdline.WithHint(err, strings.TrimRight(hint.String(), "\n"))
 }
 
-// PrintDone prints what a request has changed and any warning about it, or returns the request's error.
+// PrintDone prints what a request has changed and any warning about it, or returns the request's error. After
+// [cmdline.Printer.AlreadySo], it prints that message instead, even if the request was refused.
 func (s *Session) PrintDone(done admin.Done, err error) error {
-	if err != nil {
+	if s.Already != "" {
+		done.Done = s.Already
+	} else if err != nil {
 		return err
 	}
 	if done.Warning != "" {

@@ -72,12 +72,20 @@ func (s *Session) PrintResponse(resp Response, v Views) error {
 	return w.Flush()
 }
 
-// PrintChange prints a one-line confirmation of a write whose response has no data, or returns err.
+// PrintChange is like [Session.PrintDone], for a write of etcd's API whose response has no data. With --write-out, it
+// prints and fails as etcdctl does, even after [cmdline.Printer.AlreadySo].
 func (s *Session) PrintChange(resp Response, err error, format string, args ...any) error {
-	if err != nil {
+	result := struct {
+		Header *pb.ResponseHeader `json:"header,omitempty"`
+		Done   string             `json:"done"`
+	}{resp.GetHeader(), fmt.Sprintf(format, args...)}
+	if s.Already != "" && s.Style == OwnStyle {
+		result.Done = s.Already
+	} else if err != nil {
 		return err
 	}
-	return s.PrintResponse(resp, Views{Text: func(w io.Writer) { cmdline.Printf(w, format+"\n", args...) }, Fields: func(io.Writer) {}})
+	text := func(w io.Writer) { cmdline.Printf(w, "%s\n", result.Done) }
+	return s.PrintResponse(resp, Views{Text: text, Fields: func(io.Writer) {}, OwnJSON: result})
 }
 
 // WriteProtobuf writes a message in the format "protobuf".

@@ -26,7 +26,12 @@ func Auth(p *cmdline.Process) *cobra.Command {
 	return cmdline.Group("auth", "Enable or disable authentication",
 		smallCommand(p, "enable", "Require clients to log in; the user root must exist", enableAuth),
 		smallCommand(p, "disable", "Let every client do everything", func(ctx context.Context, s *client.Session, _ []string) error {
+			before, err := authClient(s).AuthStatus(ctx, &pb.AuthStatusRequest{})
+			if err != nil {
+				return err
+			}
 			resp, err := authClient(s).AuthDisable(ctx, &pb.AuthDisableRequest{})
+			s.AlreadySo(err == nil && !before.GetEnabled(), "authentication is disabled already")
 			return s.PrintChange(resp, err, "Authentication Disabled")
 		}),
 		smallCommand(p, "status", "Show whether authentication is enabled",
@@ -44,7 +49,12 @@ func Auth(p *cmdline.Process) *cobra.Command {
 
 // enableAuth enables authentication. Like etcdctl, it gives the user root the role root if necessary.
 func enableAuth(ctx context.Context, s *client.Session, _ []string) error {
+	before, err := authClient(s).AuthStatus(ctx, &pb.AuthStatusRequest{})
+	if err != nil && !errors.Is(err, client.ErrNoUser) {
+		return err
+	}
 	resp, err := authClient(s).AuthEnable(ctx, &pb.AuthEnableRequest{})
+	s.AlreadySo(err == nil && before.GetEnabled() || errors.Is(err, client.ErrNoUser), "authentication is enabled already")
 	if errors.Is(err, rpctypes.ErrGRPCRootUserNotExist) {
 		return cmdline.WithHint(err, "Run `muster user add root` first.")
 	}

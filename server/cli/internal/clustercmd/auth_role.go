@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/kv/keyrange"
 	"github.com/musterhq/muster/server/cli/internal/client"
@@ -22,6 +24,7 @@ import (
 func Role(p *cmdline.Process) *cobra.Command {
 	remove := smallCommand(p, "delete ROLE", "Delete a role", func(ctx context.Context, s *client.Session, args []string) error {
 		resp, err := authClient(s).RoleDelete(ctx, &pb.AuthRoleDeleteRequest{Role: args[0]})
+		s.AlreadySo(errors.Is(err, rpctypes.ErrGRPCRoleNotFound), "there is no role %s", args[0])
 		return s.PrintChange(resp, err, "Role %s deleted", args[0])
 	})
 	remove.Aliases = []string{"del"}
@@ -29,10 +32,15 @@ func Role(p *cmdline.Process) *cobra.Command {
 		grantPermissionCommand(p), revokePermissionCommand(p), remove,
 		smallCommand(p, "add ROLE", "Add a role", func(ctx context.Context, s *client.Session, args []string) error {
 			resp, err := authClient(s).RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: args[0]})
+			s.AlreadySo(errors.Is(err, rpctypes.ErrGRPCRoleAlreadyExist), "role %s exists already", args[0])
 			return s.PrintChange(resp, err, "Role %s created", args[0])
 		}),
 		smallCommand(p, "get ROLE", "Show the permissions of a role", func(ctx context.Context, s *client.Session, args []string) error {
-			return showRole(ctx, s, args[0], "")
+			resp, err := authClient(s).RoleGet(ctx, &pb.AuthRoleGetRequest{Role: args[0]})
+			if err != nil {
+				return err
+			}
+			return showRole(s, resp, args[0], "")
 		}),
 		smallCommand(p, "list", "List the roles", func(ctx context.Context, s *client.Session, _ []string) error {
 			resp, err := authClient(s).RoleList(ctx, &pb.AuthRoleListRequest{})
@@ -53,8 +61,14 @@ func grantPermissionCommand(p *cmdline.Process) *cobra.Command {
 			return err
 		}
 		permission := &authpb.Permission{PermType: authpb.Permission_Type(kind), Key: key, RangeEnd: end}
+		before, err := authClient(s).RoleGet(ctx, &pb.AuthRoleGetRequest{Role: args[0]})
+		if err != nil && !errors.Is(err, rpctypes.ErrGRPCRoleNotFound) { // the request may have an earlier fault
+			return err
+		}
 		resp, err := authClient(s).RoleGrantPermission(ctx,
 			&pb.AuthRoleGrantPermissionRequest{Name: args[0], Perm: permission})
+		had := slices.ContainsFunc(before.GetPerm(), func(p *authpb.Permission) bool { return proto.Equal(p, permission) })
+		s.AlreadySo(err == nil && had, "role %s has this permission already", args[0])
 		return s.PrintChange(resp, err, "Role %s updated", args[0])
 	})
 	keys = cmdline.NewRangeFlags(cmd.Flags(), "permit")
@@ -75,6 +89,16 @@ func revokePermissionCommand(p *cmdline.Process) *cobra.Command {
 		if len(end) > 0 {
 			what = "range " + rangeText([]byte(args[1]), end)
 		}
+		if errors.Is(err, rpctypes.ErrGRPCPermissionNotGranted) {
+			// The role must not seem to have lost a key that it keeps, as when --prefix was forgotten.
+			role, readErr := authClient(s).RoleGet(ctx, &pb.AuthRoleGetRequest{Role: args[0]})
+			for _, p := range role.GetPerm() {
+				if keyrange.Of(p.GetKey(), p.GetRangeEnd()).Contains(key) {
+					return cmdline.WithHint(err, "The role has a permission for "+permittedKeys(s, p.GetKey(), p.GetRangeEnd())+".")
+				}
+			}
+			s.AlreadySo(readErr == nil, "role %s has no permission for the %s", args[0], what)
+		}
 		return s.PrintChange(resp, err, "Permission of %s is revoked from role %s", what, args[0])
 	})
 	keys = cmdline.NewRangeFlags(cmd.Flags(), "revoke the permission for")
@@ -82,14 +106,7 @@ func revokePermissionCommand(p *cmdline.Process) *cobra.Command {
 }
 
 // showRole prints a role's permissions. In text output, they are preceded by the string in before.
-func showRole(ctx context.Context, s *client.Session, role, before string) error {
-	resp, err := authClient(s).RoleGet(ctx, &pb.AuthRoleGetRequest{Role: role})
-	if role == "root" && before != "" && errors.Is(err, rpctypes.ErrGRPCRoleNotFound) { // root can be granted without `role add`
-		resp, err = &pb.AuthRoleGetResponse{}, nil
-	}
-	if err != nil {
-		return err
-	}
+func showRole(s *client.Session, resp *pb.AuthRoleGetResponse, role, before string) error {
 	permissions := resp.GetPerm()
 	if role == "root" && len(permissions) == 0 {
 		permissions = []*authpb.Permission{{PermType: authpb.Permission_READWRITE, RangeEnd: []byte{0}}}

@@ -3,22 +3,29 @@ package clustercmd
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/metadata"
 
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 )
 
 // User returns the command `muster user`.
 func User(p *cmdline.Process) *cobra.Command {
 	remove := smallCommand(p, "delete NAME", "Delete a user", func(ctx context.Context, s *client.Session, args []string) error {
 		resp, err := authClient(s).UserDelete(ctx, &pb.AuthUserDeleteRequest{Name: args[0]})
+		s.AlreadySo(errors.Is(err, rpctypes.ErrGRPCUserNotFound), "there is no user %s", args[0])
 		return s.PrintChange(resp, err, "User %s deleted", args[0])
 	})
 	remove.Aliases = []string{"del"}
@@ -29,12 +36,21 @@ func User(p *cmdline.Process) *cobra.Command {
 			return printNames(s, resp, err, resp.GetUsers())
 		}),
 		smallCommand(p, "grant-role NAME ROLE", "Give a user a role", func(ctx context.Context, s *client.Session, args []string) error {
+			before, err := authClient(s).UserGet(ctx, &pb.AuthUserGetRequest{Name: args[0]})
+			if err != nil && !errors.Is(err, rpctypes.ErrGRPCUserNotFound) { // the request may have an earlier fault
+				return err
+			}
 			resp, err := authClient(s).UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: args[0], Role: args[1]})
+			s.AlreadySo(err == nil && slices.Contains(before.GetRoles(), args[1]), "user %s has role %s already", args[0], args[1])
 			return s.PrintChange(resp, err, "Role %s is granted to user %s", args[1], args[0])
 		}),
 		smallCommand(p, "revoke-role NAME ROLE", "Take a role from a user",
 			func(ctx context.Context, s *client.Session, args []string) error {
 				resp, err := authClient(s).UserRevokeRole(ctx, &pb.AuthUserRevokeRoleRequest{Name: args[0], Role: args[1]})
+				if errors.Is(err, rpctypes.ErrGRPCRoleNotGranted) {
+					_, missing := getRole(ctx, s, args[1]) // the name may be mistyped
+					s.AlreadySo(missing == nil, "user %s doesn't have role %s", args[0], args[1])
+				}
 				return s.PrintChange(resp, err, "Role %s is revoked from user %s", args[1], args[0])
 			}))
 }
@@ -61,7 +77,15 @@ func userAddCommand(p *cmdline.Process) *cobra.Command {
 		req := &pb.AuthUserAddRequest{
 			Name: name, Password: password, Options: &authpb.UserAddOptions{NoPassword: noPassword},
 		}
-		resp, err := authClient(s).UserAdd(ctx, req)
+		resp, err := authClient(s).UserAdd(unlessSame(ctx, s), req)
+		same := errors.Is(err, etcdapi.ErrSamePassword)
+		if errors.Is(err, rpctypes.ErrGRPCUserAlreadyExist) && s.Style == client.OwnStyle {
+			// Release 0.6.0 and etcd compare a password only at a login, which needs authentication to be enabled.
+			_, login := authClient(s).Authenticate(ctx, &pb.AuthenticateRequest{Name: name, Password: password})
+			same = login == nil && !noPassword || noPassword && errors.Is(login, kv.ErrNoPasswordUser)
+			err = cmdline.WithHint(err, "The user's password differs, or the member can't compare it.")
+		}
+		s.AlreadySo(same, "user %s exists already, with these credentials", name)
 		return s.PrintChange(resp, err, "User %s created", name)
 	})
 	readPassword = passwordReader(p, cmd)
@@ -79,12 +103,30 @@ func userPasswdCommand(p *cmdline.Process) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			resp, err := authClient(s).UserChangePassword(ctx,
+			resp, err := authClient(s).UserChangePassword(unlessSame(ctx, s),
 				&pb.AuthUserChangePasswordRequest{Name: args[0], Password: password})
+			s.AlreadySo(errors.Is(err, etcdapi.ErrSamePassword), "user %s has this password already", args[0])
 			return s.PrintChange(resp, err, "Password updated")
 		})
 	readPassword = passwordReader(p, cmd)
 	return cmd
+}
+
+// unlessSame returns a context that asks the member for [etcdapi.ErrSamePassword], except in etcdctl's formats.
+func unlessSame(ctx context.Context, s *client.Session) context.Context {
+	if s.Style != client.OwnStyle {
+		return ctx
+	}
+	return metadata.AppendToOutgoingContext(ctx, etcdapi.UnlessSameKey, "true")
+}
+
+// getRole returns a role that a user has, or may have. The role root can be granted without `role add`.
+func getRole(ctx context.Context, s *client.Session, role string) (*pb.AuthRoleGetResponse, error) {
+	resp, err := authClient(s).RoleGet(ctx, &pb.AuthRoleGetRequest{Role: role})
+	if role == "root" && errors.Is(err, rpctypes.ErrGRPCRoleNotFound) {
+		return &pb.AuthRoleGetResponse{}, nil
+	}
+	return resp, err
 }
 
 // passwordReader registers the flag --interactive, and returns a function that reads the new password of a user:
@@ -126,6 +168,21 @@ func userGetCommand(p *cmdline.Process) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		own := struct {
+			*pb.AuthUserGetResponse
+			Details map[string]*pb.AuthRoleGetResponse `json:"details,omitempty"` // by role
+		}{resp, map[string]*pb.AuthRoleGetResponse{}}
+		for _, role := range resp.GetRoles() {
+			if err == nil && detail {
+				own.Details[role], err = getRole(ctx, s, role)
+			}
+		}
+		if err != nil {
+			return err
+		}
+		if detail && s.JSON() && s.Style == client.OwnStyle {
+			return s.Print(own, nil)
+		}
 		err = s.PrintResponse(resp, client.Views{Text: func(w io.Writer) {
 			if cmdline.Printf(w, "User: %s\n", args[0]); !detail {
 				cmdline.Printf(w, "%s\n", strings.Join(append([]string{"Roles:"}, resp.GetRoles()...), " "))
@@ -133,7 +190,7 @@ func userGetCommand(p *cmdline.Process) *cobra.Command {
 		}})
 		for _, role := range resp.GetRoles() {
 			if err == nil && detail {
-				err = showRole(ctx, s, role, "\n")
+				err = showRole(s, own.Details[role], role, "\n")
 			}
 		}
 		return err

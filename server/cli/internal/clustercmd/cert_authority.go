@@ -94,7 +94,7 @@ func certRetireCommand(p *cmdline.Process) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := s.PrintDone(retire(ctx)); err != nil {
+		if err := s.PrintDone(s.Compare(ctx, s.Trust, retire, "there is no old authority")); err != nil {
 			return err
 		}
 		if len(trust.Authorities) > 1 {

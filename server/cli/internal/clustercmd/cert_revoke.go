@@ -82,16 +82,23 @@ func certRevokeCommand(p *cmdline.Process) *cobra.Command {
 	unlisted := cmd.Flags().Bool("unlisted", false,
 		"revoke SERIAL even if it is not listed, because it is from release 0.3.0 or newer than a restored backup")
 	return client.Command(p, cmd, func(ctx context.Context, s *client.Session, args []string) error {
-		switch {
-		case *all == (len(args) == 1):
+		if *all == (len(args) == 1) {
 			return cmdline.Usagef("give either a serial number, a certificate's file, or --all")
-		case *all:
-			return s.PrintDone(s.RevokeAll(ctx))
 		}
-		r, err := revoke(ctx, s, args[0], *unlisted)
+		credentials := func(ctx context.Context) (any, error) {
+			list, listErr := s.Certificates(ctx)
+			trust, trustErr := s.Trust(ctx)
+			return []any{list, trust.Tokens}, cmp.Or(listErr, trustErr)
+		}
+		if *all {
+			return s.PrintDone(s.Compare(ctx, credentials, s.RevokeAll, "there is no valid client certificate"))
+		}
+		revokeOne := func(ctx context.Context) (admin.Revocation, error) { return revoke(ctx, s, args[0], *unlisted) }
+		r, err := s.Compare(ctx, credentials, revokeOne, "the certificate was revoked earlier")
 		if err != nil {
 			return err
 		}
+		r.Done = cmp.Or(s.Already, r.Done)
 		return s.Print(r, func(w io.Writer) { cmdline.Printf(w, "%s\n", r.Done) })
 	})
 }

@@ -60,6 +60,7 @@ BROWSER names the program that opens the link.`,
 			defer cancel()
 			go func() { _ = server.Serve(l); cancel() }()
 			link := "http://" + l.Addr().String() + "/console?code="
+			s.Stream()
 			if err := s.Print(map[string]any{"url": link + proxy.printedCode, "expires": proxy.end}, func(w io.Writer) {
 				fmt.Fprintf(w, "The console is at this link, which works once:\n\n  %s\n\n", link+proxy.printedCode)
 				fmt.Fprintf(w, "The session ends in %s, or when you press Ctrl+C.\n", units.FormatDuration(ttl))

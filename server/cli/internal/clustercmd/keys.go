@@ -132,6 +132,7 @@ func Del(p *cmdline.Process) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		s.Unchanged = resp.GetDeleted() == 0
 		v := delViews(s, resp)
 		if s.Style == client.OwnStyle {
 			v.Text = func(w io.Writer) {

@@ -164,9 +164,7 @@ func (l *keyList) writeJSON(w io.Writer, part *pb.RangeResponse, last bool) {
 		b, _ := json.MarshalIndent(newKeyValue(kv), "    ", "  ") // can't fail for this type
 		fmt.Fprintf(w, "\n    %s", b)
 	}
-	if last {
-		fmt.Fprintf(w, "\n  ],\n  \"more\": %t\n}\n", part.GetMore())
-	}
+	l.Hold(fmt.Appendf(nil, "\n  ],\n  \"more\": %t\n}", part.GetMore() || !last))
 }
 
 // writeEtcdJSON writes a part of the JSON of a RangeResponse, which omits empty fields.

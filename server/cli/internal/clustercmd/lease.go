@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/cli/internal/client"
@@ -78,10 +79,12 @@ func leaseGrantCommand(p *cmdline.Process) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		granted := grantJSON{renewalJSON{r.Header, r.ID, r.TTL}, r.Error}
 		return s.PrintResponse(r, client.Views{
 			Text:     func(w io.Writer) { fmt.Fprintf(w, "lease %016x granted with TTL(%ds)\n", r.ID, r.TTL) },
 			Fields:   leaseFields(s, r.ID, r.TTL),
-			EtcdJSON: grantJSON{renewalJSON{r.Header, r.ID, r.TTL}, r.Error},
+			EtcdJSON: granted,
+			OwnJSON:  granted,
 		})
 	})
 }
@@ -89,6 +92,7 @@ func leaseGrantCommand(p *cmdline.Process) *cobra.Command {
 func leaseRevokeCommand(p *cmdline.Process) *cobra.Command {
 	return leaseIDCommand(p, "revoke", "End a lease, and delete its keys", func(ctx context.Context, s *client.Session, id int64) error {
 		resp, err := pb.NewLeaseClient(s.Etcd).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: id})
+		s.AlreadySo(errors.Is(err, rpctypes.ErrGRPCLeaseNotFound), "there is no lease %016x", id)
 		return s.PrintChange(resp, err, "lease %016x revoked", id)
 	})
 }

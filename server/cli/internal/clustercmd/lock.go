@@ -58,7 +58,9 @@ deletes the lock or kills muster, all get SIGKILL at once. After a lost lock, th
 				cmdline.Printf(p.Err, "warning: the lock may be held for up to %d s more: %v\n", *ttl, err)
 			}
 		}()
+		s.Stream()
 		if len(command) > 0 {
+			s.Writer = p.Err // standard output is the command's
 			key, revision := "ETCD_LOCK_KEY="+string(l.Key.GetKey()), fmt.Sprint("ETCD_LOCK_REV=", l.Header.GetRevision())
 			return l.Run(p, command, key, revision)
 		}

@@ -2,13 +2,16 @@ package clustercmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strconv"
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
@@ -27,6 +30,7 @@ values stay. The output of ` + "`muster get KEY --output json`" + ` has the curr
 			return cmdline.Usagef("revision %q: want a number", args[0])
 		}
 		resp, err := pb.NewKVClient(s.Etcd).Compact(ctx, req)
+		s.AlreadySo(errors.Is(err, rpctypes.ErrGRPCCompacted), "the history before revision %d is compacted already", req.Revision)
 		return s.PrintChange(resp, err, "compacted revision %d", req.Revision)
 	})
 	cmd.Flags().BoolVar(&req.Physical, "physical", false,
@@ -45,11 +49,18 @@ func Alarm(p *cmdline.Process) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return s.PrintResponse(resp, client.Views{Text: func(w io.Writer) {
+			if s.AlreadySo(disarm && len(resp.GetAlarms()) == 0, "there is no alarm"); s.Unchanged && s.Style == client.OwnStyle {
+				return s.PrintDone(admin.Done{}, nil)
+			}
+			views := client.Views{Text: func(w io.Writer) {
 				for _, alarm := range resp.GetAlarms() {
 					fmt.Fprintf(w, "memberID:%d alarm:%s\n", alarm.GetMemberID(), alarm.GetAlarm())
 				}
-			}})
+			}}
+			if disarm {
+				views.OwnJSON = resp
+			}
+			return s.PrintResponse(resp, views)
 		})
 	}
 	return cmdline.Group("alarm", "List or clear the alarms with which a cluster refuses writes",

@@ -2,12 +2,16 @@ package clustercmd
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/internal/service/outage"
 )
 
 // Approve returns the command `muster approve`.
@@ -24,7 +28,15 @@ The node may be started before or after the command. The policy decides whether 
 ` + "`etcdctl member add`" + ` approves a node too, and also gives it a vote.`,
 		Example: "  muster approve 10.0.0.4:2380 --user root",
 	}, func(ctx context.Context, s *client.Session, args []string) error {
-		return s.PrintDone(s.Approve(ctx, args[0]))
+		before, err := s.Current(ctx, s.Status)
+		if err != nil {
+			return err
+		}
+		done, err := s.Approve(ctx, args[0])
+		_, isMember := before.Member(done.ID)
+		s.AlreadySo(isMember, "%s", done.Done)
+		s.AlreadySo(slices.ContainsFunc(before.Announced, func(a cluster.Announced) bool { return a.ID == done.ID }), "%s already", done.Done)
+		return s.PrintDone(done, err)
 	})
 }
 
@@ -40,7 +52,19 @@ the policy needs them.
 The command is refused, with the reason, if the learner is not ready. If the setting
 target-voters allows no more voters, the learner is promoted when another voter is needed.`,
 	}, func(ctx context.Context, s *client.Session, args []string) error {
-		return s.PrintDone(s.Promote(ctx, args[0]))
+		before, err := s.Current(ctx, s.Status)
+		if err != nil {
+			return err
+		}
+		done, err := s.Promote(ctx, args[0])
+		i := slices.IndexFunc(before.Members, func(m cluster.MemberStatus) bool { return names(args[0], m.Name, m.ID, m.KnownAs()) })
+		if i >= 0 && client.Refused(err, admin.CodeRefused) {
+			m := before.Members[i]
+			done.ID = m.ID
+			s.AlreadySo(m.Wanted == cluster.Voter, "%s (%s) may vote already, as soon as it is ready and needed", m.Name, m.ID)
+			s.AlreadySo(m.Role == cluster.Voter, "%s (%s) is a voter already", m.Name, m.ID)
+		}
+		return s.PrintDone(done, err)
 	})
 }
 
@@ -55,14 +79,42 @@ members would have no quorum, or fewer voters than the minimum (the setting
 change the policy with ` + "`muster policy set`" + `.
 
 The removed node stops with exit code 3. It can only return as a new member with
-an empty data directory.
+an empty data directory. If that member has the same name, a repeated command
+removes it too, so give the ID in a script.
 
 ` + "`muster plan --if 'remove NAME'`" + ` shows what would happen.`,
 	}
 	belowFloor := belowFloorFlag(cmd)
 	return client.Command(p, cmd, func(ctx context.Context, s *client.Session, args []string) error {
-		return s.PrintDone(s.Remove(ctx, args[0], *belowFloor))
+		done, err := s.Remove(ctx, args[0], *belowFloor)
+		if client.Refused(err, admin.CodeNoSuchMember) {
+			t, found := findTombstone(ctx, s, args[0])
+			done.ID = t.ID
+			s.AlreadySo(found, "%s (%s) was removed earlier", t.Name, t.ID)
+		}
+		return s.PrintDone(done, err)
 	})
+}
+
+// names reports whether the argument ID|NAME stands for a member with this name, or with one of these IDs.
+func names(arg, name string, ids ...cluster.NodeID) bool {
+	id, err := cluster.ParseNodeID(arg)
+	return arg == name || err == nil && slices.Contains(ids, id)
+}
+
+// findTombstone returns the last removal of a member with the given ID or name, if the cluster is known to have one.
+func findTombstone(ctx context.Context, s *client.Session, arg string) (last cluster.Tombstone, found bool) {
+	st, _ := s.Status(ctx)
+	if st.Removed == nil { // release 0.6.0 lists the removed members only here
+		survivor, _ := admin.Get[outage.Survivor](ctx, &s.Client.Client, outage.SurvivorPath)
+		st.Removed = survivor.Removed
+	}
+	for _, t := range st.Removed {
+		if names(arg, t.Name, t.ID) && t.Index >= last.Index {
+			last, found = t, true
+		}
+	}
+	return last, found
 }
 
 // Leave returns the command `muster leave`.
@@ -98,6 +150,12 @@ func Transfer(p *cmdline.Process) *cobra.Command {
 		Use:   "transfer [ID|NAME]",
 		Short: "Transfer leadership to another voter; by default to the most up-to-date one",
 	}, func(ctx context.Context, s *client.Session, args []string) error {
-		return s.PrintDone(s.Transfer(ctx, strings.Join(args, "")))
+		before, err := s.Current(ctx, s.Status)
+		if err != nil {
+			return err
+		}
+		done, err := s.Transfer(ctx, strings.Join(args, ""))
+		s.AlreadySo(err == nil && len(args) > 0 && before.Leader != 0 && done.Leader == before.Leader, "%s", done.Done)
+		return s.PrintDone(done, err)
 	})
 }

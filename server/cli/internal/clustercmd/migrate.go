@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/kv/migrationstate"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
@@ -35,8 +36,8 @@ every change, at the same revision. It serves reads and refuses writes until you
 ` + "`muster migrate finish`" + `. The leader does the work, so you may interrupt this command.
 
 --cacert, --cert, --key, --user and --password apply to both clusters; the user needs the
-role root. If muster uses TLS, write https:// before --endpoint. The members store the
-credentials for etcd in encrypted form. Repeat the command to replace them.
+role root. If one of the clusters has no TLS, write http:// before its addresses. The members
+store the credentials for etcd in encrypted form. Repeat the command to replace them.
 
 If etcd uses TLS, let its clients keep their certificates: besides the cluster token, give each
 member --tls-cert and --tls-key from etcd's authority, and etcd's --trusted-ca-file as --tls-ca.
@@ -56,7 +57,9 @@ member --tls-cert and --tls-key from etcd's authority, and etcd's --trusted-ca-f
 		}
 		copied := func(st migration.Status) bool { return *noWait || st.Phase != migration.Copying }
 		st, err := changeMigration(ctx, p, s, migrationChange{
-			send: func(ctx context.Context) error { return migrationClient(s).Start(ctx, source) },
+			send: func(ctx context.Context, before migration.Status) error {
+				return startMigration(ctx, s, before, source)
+			},
 			done: copied,
 			hint: "The cluster goes on copying, and etcd is unchanged. Check with `muster migrate status`,\n" +
 				"or give up with `muster migrate abort`.",
@@ -71,8 +74,23 @@ member --tls-cert and --tls-key from etcd's authority, and etcd's --trusted-ca-f
 	})
 }
 
-// migrationCommand is like client.Command, but connects to muster over TLS only if the
-// endpoint begins with https://, because the certificate flags may be meant for etcd.
+// startMigration asks the cluster to follow source. Stored credentials can't be read back, so a request that replaces them
+// counts as a change.
+func startMigration(ctx context.Context, s *client.Session, before migration.Status, source migrationstate.Cluster) error {
+	err := migrationClient(s).Start(ctx, source)
+	if !slices.Equal(before.From, source.Endpoints) {
+		return err
+	}
+	if before.Phase == migrationstate.Finished && before.Problem == "" && client.Refused(err, admin.CodeRefused) {
+		s.AlreadySo(true, "the migration from this etcd is finished already")
+		return nil
+	}
+	follows := before.Phase == migration.Copying || before.Phase == migrationstate.Following
+	s.AlreadySo(err == nil && follows && source.CA == "" && !source.HasSecrets(), "the cluster follows this etcd already")
+	return err
+}
+
+// migrationCommand is like client.ServerCommand, but the certificate flags may be meant only for etcd.
 func migrationCommand(p *cmdline.Process, cmd *cobra.Command, run client.SessionFunc) *cobra.Command {
 	c := client.New(cmd.Flags(), p.Network)
 	c.ExplicitTLS = true
@@ -141,7 +159,10 @@ following. Until then the leader continues, even if you interrupt this command.`
 		if cmd.Flags().Changed("stop-writes") {
 			request.StopWrites = &options.StopWrites
 		}
-		finish := func(ctx context.Context) error { return migrationClient(s).Finish(ctx, request) }
+		finish := func(ctx context.Context, before migration.Status) error {
+			s.AlreadySo(before.Phase == migrationstate.Finished, "the migration is finished already")
+			return migrationClient(s).Finish(ctx, request)
+		}
 		st, err := changeMigration(ctx, p, s, migrationChange{send: finish, done: settled, deadline: deadline, hint: hint})
 		return cmp.Or(printMigration(s, st, err), finishError(st))
 	})
@@ -173,7 +194,11 @@ muster keeps its copy and stays read-only. ` + "`muster migrate --from`" + ` con
 To use the members for something else, start them with empty data directories.`,
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		hint := "Check with `muster migrate status`.\n" + disarmHint
-		st, err := changeMigration(ctx, p, s, migrationChange{send: migrationClient(s).Abort, done: settled, hint: hint})
+		abort := func(ctx context.Context, before migration.Status) error {
+			s.AlreadySo(before.Phase == migrationstate.Aborted, "the migration is aborted already")
+			return migrationClient(s).Abort(ctx)
+		}
+		st, err := changeMigration(ctx, p, s, migrationChange{send: abort, done: settled, hint: hint})
 		return printMigration(s, st, err)
 	})
 }
@@ -189,7 +214,7 @@ func settled(st migration.Status) bool {
 
 // migrationChange describes how to request a change to a migration, and how to wait for it to take effect.
 type migrationChange struct {
-	send     func(context.Context) error
+	send     func(ctx context.Context, before migration.Status) error
 	done     func(migration.Status) bool
 	deadline time.Time // after which the cluster gives up; zero: never
 	hint     string    // the state that the command leaves if it stops waiting
@@ -207,9 +232,13 @@ func changeMigration(
 		return migration.Status{}, &cmdline.ExitError{Err: cmp.Or(context.Cause(waiting), err), Code: cmdline.ExitUnknown, Hint: c.hint}
 	}
 	endpoints := slices.Clone(s.Endpoints)
-	ctx, cancel := s.Timeout(waiting)
+	// The status waits for etcd, which may be down. Without the status, the request counts as a change.
+	ctx, cancel := context.WithTimeout(waiting, min(s.RequestTimeout()/2, 3*time.Second))
 	defer cancel()
-	if err := c.send(ctx); waiting.Err() != nil || cmdline.ExitCodeOf(err) == cmdline.ExitUnknown {
+	before, _ := migration.Client{Admin: s.Reader()}.Status(ctx)
+	ctx, cancel = s.Timeout(waiting)
+	defer cancel()
+	if err := c.send(ctx, before); waiting.Err() != nil || cmdline.ExitCodeOf(err) == cmdline.ExitUnknown {
 		return unknown(err)
 	} else if err != nil {
 		return migration.Status{}, err

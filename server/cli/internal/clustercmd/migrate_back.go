@@ -53,7 +53,7 @@ etcd: it waits for etcd, and renews its leases. If it is interrupted, run it aga
 		ctx, cancel := context.WithTimeoutCause(ctx, options.Timeout, fmt.Errorf("timed out after %s", options.Timeout))
 		defer cancel()
 		var last string
-		revision, err := migration.Back(ctx, from, to, *options, func(activity string) {
+		revision, changed, err := migration.Back(ctx, from, to, *options, func(activity string) {
 			if activity != last {
 				last = activity
 				cmdline.Printf(p.Err, "%s\n", activity)
@@ -70,9 +70,8 @@ etcd: it waits for etcd, and renews its leases. If it is interrupted, run it aga
 				cmdline.Printf(p.Err, "warning: `muster migrate status` may not show this move: %v\n", err)
 			}
 		}
-		return s.Print(result, func(w io.Writer) {
-			fmt.Fprintf(w,
-				"etcd and muster hold the same data at revision %d; point the clients at etcd, and stop muster\n", revision)
-		})
+		text := fmt.Sprintf("etcd and muster hold the same data at revision %d; point the clients at etcd, and stop muster", revision)
+		s.AlreadySo(!changed, "%s", text)
+		return s.Print(result, func(w io.Writer) { fmt.Fprintln(w, cmp.Or(s.Already, text)) })
 	})
 }

@@ -25,6 +25,9 @@ func printMigration(s *client.Session, st migration.Status, err error) error {
 				cmdline.Printf(w, "%-12s %s\n", name, fmt.Sprintf(format, args...))
 			}
 		}
+		if s.Already != "" {
+			fmt.Fprintln(w, s.Already)
+		}
 		line(true, "phase", "%s: %s", st.Phase, describePhase(st))
 		if st.Phase == migration.None || st.Phase == migration.Stopped {
 			return

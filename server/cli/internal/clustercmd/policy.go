@@ -99,10 +99,21 @@ shows the effect without changing anything.
 			}
 			edit.Settings[key] = value
 		}
-		return s.PrintDone(s.SetPolicy(ctx, edit))
+		return setPolicy(ctx, s, edit, "the policy has these settings already: "+strings.Join(args, " "))
 	})
 	cmd.Flags().StringVar(&because, "because", "", "reason for the change, shown in the events of the cluster")
 	return cmd
+}
+
+// setPolicy sends an edit of the policy, and prints the result. already describes the policy if the edit has no effect.
+func setPolicy(ctx context.Context, s *client.Session, edit admin.PolicyEdit, already string) error {
+	before, err := s.Current(ctx, s.Status)
+	if err != nil {
+		return err
+	}
+	done, err := s.SetPolicy(ctx, edit)
+	s.AlreadySo(err == nil && before.Policy.Has(edit.Settings), "%s", already)
+	return s.PrintDone(done, err)
 }
 
 // Pause returns the command `muster pause`.
@@ -119,7 +130,8 @@ New nodes still join as learners, and commands such as ` + "`muster remove`" + `
 		if because == "" {
 			return cmdline.Usagef("--because is empty: give a reason, for others who find the cluster paused")
 		}
-		return s.PrintDone(s.SetPolicy(ctx, admin.PolicyEdit{Settings: map[string]string{"paused": because}, Why: because}))
+		edit := admin.PolicyEdit{Settings: map[string]string{"paused": because}, Why: because}
+		return setPolicy(ctx, s, edit, "automatic changes of the membership are paused already: "+because)
 	})
 	cmd.Flags().StringVar(&because, "because", "by an operator", "reason, for others who find the cluster paused")
 	return cmd
@@ -131,6 +143,7 @@ func Resume(p *cmdline.Process) *cobra.Command {
 		Use:   "resume",
 		Short: "Resume automatic changes of the members after `muster pause`",
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
-		return s.PrintDone(s.SetPolicy(ctx, admin.PolicyEdit{Settings: map[string]string{"paused": ""}, Why: "resumed"}))
+		edit := admin.PolicyEdit{Settings: map[string]string{"paused": ""}, Why: "resumed"}
+		return setPolicy(ctx, s, edit, "automatic changes of the membership are not paused")
 	})
 }

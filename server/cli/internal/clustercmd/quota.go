@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
@@ -61,23 +63,40 @@ compaction removes history: see --auto-compaction-retention of "muster serve".`,
 		if maxKeys < 0 || maxBytes < 0 {
 			return cmdline.Usagef("a limit can't be negative")
 		}
-		prefix, err := prefixOf(ctx, s, args)
+		prefix, old, err := findQuota(ctx, s, args)
 		if err != nil {
 			return err
 		}
-		return s.PrintDone(clientOf(s).SetQuota(ctx, prefix, limits))
+		done, err := clientOf(s).SetQuota(ctx, prefix, limits)
+		same := old != nil && (limits.Keys == nil || maxKeys == old.MaxKeys) && (limits.Bytes == nil || maxBytes == old.MaxBytes)
+		s.AlreadySo(err == nil && same, "%s", done.Done)
+		return s.PrintDone(done, err)
 	})
 }
 
 func deleteQuota(p *cmdline.Process) *cobra.Command {
 	cmd := &cobra.Command{Use: "delete PREFIX", Short: "Delete the quota of a prefix; its keys stay"}
 	return client.ServerCommand(p, cmd, func(ctx context.Context, s *client.Session, args []string) error {
-		prefix, err := prefixOf(ctx, s, args)
+		prefix, old, err := findQuota(ctx, s, args)
 		if err != nil {
 			return err
 		}
-		return s.PrintDone(clientOf(s).DeleteQuota(ctx, prefix))
+		done, err := clientOf(s).DeleteQuota(ctx, prefix)
+		s.AlreadySo(old == nil && client.Refused(err, admin.CodeRefused), "the prefix %q has no quota", prefix)
+		return s.PrintDone(done, err)
 	})
+}
+
+// findQuota returns the prefix that args name, and its quota, which is nil if it has none.
+func findQuota(ctx context.Context, s *client.Session, args []string) (prefix string, _ *space.Quota, err error) {
+	if prefix, err = prefixOf(ctx, s, args); err != nil {
+		return "", nil, err
+	}
+	list, err := clientOf(s).Quotas(ctx)
+	if i := slices.IndexFunc(list.Quotas, func(q space.Quota) bool { return string(q.Raw) == prefix }); i >= 0 {
+		return prefix, &list.Quotas[i], nil
+	}
+	return prefix, nil, err
 }
 
 func listQuotas(p *cmdline.Process) *cobra.Command {

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/cli/internal/client"
@@ -56,13 +57,13 @@ func tokenNewCommand(p *cmdline.Process) *cobra.Command {
 			"cluster accepts the token only after `muster token add`.",
 		Args: cmdline.NoArgs,
 	}
-	newToken := tokenMaker(cmd)
+	newToken, out := tokenMaker(cmd), cmdline.NewPrinter(p.Out, cmd.Flags())
 	cmd.RunE = func(*cobra.Command, []string) error {
 		token, err := newToken()
-		if err == nil {
-			fmt.Fprintln(p.Out, token)
+		if err != nil {
+			return err
 		}
-		return err
+		return printToken(out, token)
 	}
 	return cmd
 }
@@ -131,8 +132,12 @@ func addAndPrint(ctx context.Context, p *cmdline.Process, s *client.Session, tok
 		return err
 	}
 	cmdline.Printf(p.Err, "%s\n", done.Done)
+	return printToken(s.Printer, token)
+}
+
+func printToken(out *cmdline.Printer, token string) error {
 	info, _ := muster.ParseToken(token) // a new token is valid
-	return s.Print(struct {
+	return out.Print(struct {
 		Token   string    `json:"token"`
 		ID      string    `json:"id"`
 		Expires time.Time `json:"expires,omitzero"`
@@ -165,7 +170,8 @@ func tokenAddCommand(p *cmdline.Process) *cobra.Command {
 		ctx, cancel := s.Timeout(context.WithoutCancel(ctx)) // the time to type the token does not count against --timeout
 		defer cancel()
 		warnOfPlainToken(p, s)
-		return s.PrintDone(s.AddToken(ctx, token))
+		add := func(ctx context.Context) (admin.Done, error) { return s.AddToken(ctx, token) }
+		return s.PrintDone(s.Compare(ctx, s.Trust, add, "the cluster accepts this token already"))
 	})
 }
 
@@ -227,6 +233,7 @@ func tokenRevokeCommand(p *cmdline.Process) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		wasRevoked := slices.ContainsFunc(trust.Tokens, func(t pki.TokenInfo) bool { return t.ID == id && t.Revoked })
 		valid := slices.DeleteFunc(trust.Tokens, func(t pki.TokenInfo) bool { return tokenState(t) != "valid" || t.Witness.Addr != "" })
 		wasValid := slices.ContainsFunc(valid, func(t pki.TokenInfo) bool { return t.ID == id })
 		isLast := wasValid && len(valid) == 1
@@ -235,7 +242,9 @@ func tokenRevokeCommand(p *cmdline.Process) *cobra.Command {
 				"Run `muster token create` first, and keep its output. With --force the token is revoked anyway:\n"+
 					"no node can join then, and you need a certificate or root's password to create another token.")
 		}
-		if err := s.PrintDone(s.RevokeToken(ctx, id)); err != nil {
+		done, err := s.RevokeToken(ctx, id)
+		s.AlreadySo(err == nil && wasRevoked, "the token %s was revoked earlier", id)
+		if err := s.PrintDone(done, err); err != nil {
 			return err
 		}
 		if isLast {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode"
@@ -224,6 +225,9 @@ func printTxn(s *client.Session, resp *pb.TxnResponse) error {
 		own.Responses = append(own.Responses, map[string]any{name: v.OwnJSON})
 		etcd.Responses = append(etcd.Responses, map[string]any{"Response": map[string]any{etcdName: r}})
 	}
+	s.Unchanged = !slices.ContainsFunc(resp.GetResponses(), func(op *pb.ResponseOp) bool {
+		return op.GetResponsePut() != nil || op.GetResponseDeleteRange().GetDeleted() > 0
+	})
 	for _, op := range resp.GetResponses() {
 		if r := op.GetResponsePut(); r != nil {
 			add("put", "response_put", r, putViews(s, r, 0))

@@ -25,6 +25,7 @@ const (
 	ExitOutput     ExitCode = 7
 	ExitIncomplete ExitCode = 8
 	ExitNo         ExitCode = 9
+	ExitUnchanged  ExitCode = 10
 )
 
 // ExitMeanings describes the exit codes, in order.
@@ -42,7 +43,8 @@ var ExitMeanings = []string{
 	ExitOutput: "the output could not be written; a change that the command has made stays in effect",
 	ExitIncomplete: "the command has finished and its result can be used, but its source is known to lack data; " +
 		"the JSON field missing lists that data",
-	ExitNo: "muster check says no: the cluster is not whole, the member must not be stopped now, or the check can't decide",
+	ExitNo:        "muster check says no: the cluster is not whole, the member must not be stopped now, or the check can't decide",
+	ExitUnchanged: "there was nothing to change, and --must-change is set; without that flag, the code is 0",
 }
 
 // ExitError is an error with an exit code, and perhaps a hint about what to do next.

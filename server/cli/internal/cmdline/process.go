@@ -33,9 +33,9 @@ type advised interface {
 	Split() (cause, advice string)
 }
 
-// PrintError prints an error, and the hint that belongs to it.
-func (p *Process) PrintError(err error) {
-	text, hint := err.Error(), ""
+// describe returns the message of an error, and the hint that belongs to it.
+func describe(err error) (text, hint string) {
+	text = err.Error()
 	if r, ok := errors.AsType[advised](err); ok {
 		cause, advice := r.Split()
 		text, hint = strings.Replace(text, r.Error(), cause, 1), advice
@@ -43,6 +43,12 @@ func (p *Process) PrintError(err error) {
 	if e, ok := errors.AsType[*ExitError](err); ok && e.Hint != "" {
 		hint = e.Hint
 	}
+	return config.HideTokens(strings.TrimSpace(text)), hint
+}
+
+// PrintError prints an error, and the hint that belongs to it.
+func (p *Process) PrintError(err error) {
+	text, hint := describe(err)
 	if p.Log != nil {
 		attrs := []any{"err", text}
 		if hint != "" {
@@ -51,7 +57,7 @@ func (p *Process) PrintError(err error) {
 		p.Log.Log(context.Background(), levelFatal, "exiting", attrs...)
 		return
 	}
-	fmt.Fprintf(p.Err, "muster: %s\n", EscapeLines(config.HideTokens(strings.TrimSpace(text)), "        "))
+	fmt.Fprintf(p.Err, "muster: %s\n", EscapeLines(text, "        "))
 	if hint != "" {
 		fmt.Fprintln(p.Err, EscapeLines(hint, ""))
 	}

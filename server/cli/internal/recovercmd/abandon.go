@@ -1,10 +1,15 @@
 package recovercmd
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"io"
+	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
@@ -33,13 +38,20 @@ after all, start it with an empty data directory.`,
 		if len(gone) == 0 {
 			return cmdline.Usagef("--gone is missing: name the nodes that are lost for good")
 		}
+		var all admin.Done // has a line for each founder
+		var err error
 		for _, e := range s.Endpoints {
 			s.Endpoints = []string{e}
-			if err := s.PrintDone(s.AbandonGenesis(ctx, gone)); err != nil {
-				return err
+			var done admin.Done
+			if done, err = s.AbandonGenesis(ctx, gone); err != nil {
+				break
 			}
+			all.Done, all.ID = strings.TrimPrefix(all.Done+"\n"+done.Done, "\n"), done.ID
 		}
-		return nil
+		if all.Done == "" {
+			return err
+		}
+		return cmp.Or(s.Print(all, func(w io.Writer) { fmt.Fprintln(w, cmdline.EscapeLines(all.Done, "")) }), err)
 	})
 	cmd.Flags().StringSliceVar(&gone, "gone", nil,
 		"names or incarnations of all founders that are lost for good, separated by commas")

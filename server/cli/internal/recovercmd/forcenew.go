@@ -55,7 +55,7 @@ failure, run it again or start the member: both complete the change.
 			return err
 		}
 		if opt.Cluster == "" && !*yes {
-			return proposeForceNew(ctx, p, dir, program, check)
+			return proposeForceNew(ctx, p, out, dir, program, check)
 		}
 		if !cmd.Flags().Changed("bump-revision") {
 			if bump, err = forceNewBump(ctx, dir, program, &opt); err != nil {
@@ -80,6 +80,7 @@ failure, run it again or start the member: both complete the change.
 			Backups      BackupReport `json:"backups"`
 			BumpRevision int64        `json:"bump_revision"`
 		}{r, backups, bump}
+		out.Unchanged = r.Before
 		return out.Print(result, func(w io.Writer) { printReformation(w, &r, &backups, bump, program) })
 	})
 }
@@ -108,7 +109,9 @@ func forceNewBump(ctx context.Context, dir string, program filekind.Program, opt
 }
 
 // proposeForceNew shows what force-new would do, and how to confirm it.
-func proposeForceNew(ctx context.Context, p *cmdline.Process, dir string, program filekind.Program, check *backupCheck) error {
+func proposeForceNew(
+	ctx context.Context, p *cmdline.Process, out *cmdline.Printer, dir string, program filekind.Program, check *backupCheck,
+) error {
 	r, err := inspectSurvivor(ctx, dir)
 	if err != nil {
 		return err
@@ -120,6 +123,10 @@ func proposeForceNew(ctx context.Context, p *cmdline.Process, dir string, progra
 	printInspection(p.Err, &r, &backups, program)
 	if r.Unfit != "" && !r.NeedsOutdated() {
 		return snapshot.UnfitError(&r)
+	}
+	out.DryRun = true
+	if err := out.Print(inspectResult{r, backups}, func(io.Writer) {}); err != nil {
+		return err
 	}
 	return cmdline.WithHint(cmdline.Usagef("nothing was changed, because the change was not confirmed"),
 		fmt.Sprintf("It would give up %s, and all writes after index %d of the log. Compare this member\n"+

@@ -17,6 +17,12 @@ import (
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
 
+// inspectResult is the JSON output of `muster recover inspect`, and of the preview of `muster recover force-new`.
+type inspectResult struct {
+	muster.Inspection
+	Backups BackupReport `json:"backups"`
+}
+
 func inspectCommand(p *cmdline.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "inspect --data-dir DIR",
@@ -33,10 +39,7 @@ func inspectCommand(p *cmdline.Process) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		result := struct {
-			muster.Inspection
-			Backups BackupReport `json:"backups"`
-		}{r, backups}
+		result := inspectResult{r, backups}
 		return out.Print(result, func(w io.Writer) { printInspection(w, &r, &backups, snapshot.ProgramOf(ctx, dir)) })
 	})
 }

@@ -116,6 +116,10 @@ func (c *quorumCall) run(ctx context.Context, p *cmdline.Process, endpoints []st
 		c.Backups.Print(p.Err)
 	}
 	if c.cluster == "" && !c.yes {
+		c.session.DryRun = true
+		if err := c.session.Print(c, func(io.Writer) {}); err != nil {
+			return err
+		}
 		// The preview ends with an error line and a nonzero exit code, so that no script takes it for a recovery.
 		return cmdline.WithHint(cmdline.Usagef("nothing was changed, because the change was not confirmed"),
 			fmt.Sprintf("It would re-form the cluster from %s.\n%sTo confirm, add --cluster %s",

@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"io/fs"
+	"os"
 	"slices"
 	"strings"
 
@@ -138,10 +140,13 @@ last writes. The command moves the member's data to a folder in DIR, which muste
 deletes. Then start the member with the same flags as before. If the command is
 interrupted, run it again.`,
 	}, func(ctx context.Context, dir string, out *cmdline.Printer) error {
+		before, _ := fs.Glob(os.DirFS(dir), "*")
 		kept, err := muster.Rejoin(dir)
 		if err != nil {
 			return err
 		}
+		after, _ := fs.Glob(os.DirFS(dir), "*")
+		out.AlreadySo(slices.Equal(before, after), "this member may join again already")
 		next := "start this member with the same flags as before."
 		old, _ := muster.Inspect(cmp.Or(kept, dir)) // damaged data gets the usual advice
 		self, _ := (&replicated.Membership{Members: old.Members}).Member(old.ID)
@@ -153,6 +158,9 @@ interrupted, run it again.`,
 			}
 		}
 		return out.Print(map[string]string{"kept": kept, "next": next}, func(w io.Writer) {
+			if out.Already != "" {
+				fmt.Fprintln(w, out.Already)
+			}
 			if kept != "" && snapshot.ProgramOf(ctx, kept).IsForeign() {
 				cmdline.Printf(w, "The old data is kept in %s until you delete it. The program can read it with muster.OpenRemains.\n", kept)
 			} else if kept != "" && self.NodeRole.StoresData() {

@@ -51,6 +51,7 @@ of users, roles or leases. It changes nothing.`,
 			cmdline.Printf(p.Err, "%s, so this list begins with writes that the cluster has.\n", unknown)
 		}
 		cmdline.Printf(p.Err, "Writes after revision %d:\n", after)
+		out.Stream()
 		missing, err := snapshot.Writes(ctx, dir, after, func(e *mvccpb.Event) error {
 			return out.Print(map[string]any{"type": e.Type.String(), "kv": e.Kv}, func(w io.Writer) {
 				fmt.Fprintf(w, "%d %s %q", e.Kv.ModRevision, e.Type, e.Kv.Key)

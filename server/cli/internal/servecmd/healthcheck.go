@@ -53,6 +53,7 @@ processes. If it finds none, it uses its own environment variables.`,
 	endpoint.Usage, endpoint.DefValue = "client address of the member (default: the one on this machine; env MUSTER_ENDPOINT)", "[]"
 	timeout := config.Duration(cmd.Flags(), "timeout", 4*time.Second, "how long to wait for a response")
 	live := cmd.Flags().Bool("live", false, "check only that the member runs and responds, which needs no quorum")
+	out := cmdline.NewPrinter(p.Out, cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		want := readiness
 		if *live {
@@ -75,8 +76,7 @@ processes. If it finds none, it uses its own environment variables.`,
 		if err := want.checkOne(ctx, p.Network, members, named); err != nil {
 			return err
 		}
-		fmt.Fprintln(p.Out, want.state)
-		return nil
+		return out.Print(map[string]string{"state": want.state}, func(w io.Writer) { fmt.Fprintln(w, want.state) })
 	}
 	return cmd
 }

@@ -147,6 +147,12 @@ type StartEmpty struct {
 	IgnoreBackups bool `json:"ignore_backups,omitempty"`
 }
 
+// StartedEmpty is the response to a [StartEmpty].
+type StartedEmpty struct {
+	admin.Done
+	Changed bool `json:"changed,omitempty"` // the order was written
+}
+
 // serveStartEmpty writes the order that lets the nodes found an empty cluster.
 func (f *founding) serveStartEmpty(ctx context.Context, r *http.Request) (any, error) {
 	var request StartEmpty
@@ -174,7 +180,8 @@ func (f *founding) serveStartEmpty(ctx context.Context, r *http.Request) (any, e
 		return nil, fmt.Errorf("write the order to the target: %w", err)
 	}
 	f.Log.Warn("an operator has allowed an empty cluster", "cluster", f.Cluster, "ignored_backups", all.Names())
-	return admin.Done{Done: "the nodes may found an empty cluster within the next hour; no backups were deleted"}, nil
+	const done = "the nodes may found an empty cluster within the next hour; no backups were deleted"
+	return StartedEmpty{admin.Done{Done: done}, true}, nil
 }
 
 func refusal(format string, args ...any) error {

@@ -172,6 +172,9 @@ func (s *authService) grantLocalToken(ctx context.Context, c kv.Caller, secret s
 }
 
 func (s *authService) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (*pb.AuthUserAddResponse, error) {
+	if err := s.refuseSame(ctx, r.GetName(), r.GetPassword(), r.GetOptions().GetNoPassword()); err != nil {
+		return nil, err
+	}
 	hashed := &pb.AuthUserAddRequest{Name: r.GetName(), Options: r.GetOptions()}
 	if !r.GetOptions().GetNoPassword() {
 		var err error
@@ -233,6 +236,9 @@ func (s *authService) UserDelete(ctx context.Context, r *pb.AuthUserDeleteReques
 func (s *authService) UserChangePassword(
 	ctx context.Context, r *pb.AuthUserChangePasswordRequest,
 ) (*pb.AuthUserChangePasswordResponse, error) {
+	if err := s.refuseSame(ctx, r.GetName(), r.GetPassword(), false); err != nil {
+		return nil, err
+	}
 	hashed := &pb.AuthUserChangePasswordRequest{Name: r.GetName(), HashedPassword: r.GetHashedPassword()}
 	if r.GetPassword() != "" {
 		var err error

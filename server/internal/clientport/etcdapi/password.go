@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/fair"
@@ -55,6 +56,38 @@ func (s *Server) checkPassword(ctx context.Context, auth *kv.Auth, name, passwor
 	}
 	return nil
 }
+
+// UnlessSameKey is the metadata with which a caller of UserAdd or UserChangePassword asks for [ErrSamePassword].
+const UnlessSameKey = "muster-unless-same"
+
+// ErrSamePassword refuses a request because the user exists, and has the requested password, or none as requested.
+var ErrSamePassword = status.Error(codes.AlreadyExists, "muster: the user has these credentials already")
+
+// refuseSame returns [ErrSamePassword] if the caller has asked for it, and it applies. Only root gets that error,
+// because it confirms a password.
+func (s *authService) refuseSame(ctx context.Context, name, password string, noPassword bool) error {
+	if metadata.ValueFromIncomingContext(ctx, UnlessSameKey) == nil {
+		return nil
+	}
+	auth, err := s.readAuthAsRoot(ctx)
+	if err != nil {
+		return err
+	}
+	user, same := auth.User(name)
+	if same = same && user.GetOptions().GetNoPassword() == noPassword; same && !noPassword {
+		compare := func() { same = bcrypt.CompareHashAndPassword(user.GetPassword(), []byte(password)) == nil }
+		if err := s.runHash(ctx, compare); err != nil {
+			return s.toGRPC(err)
+		}
+	}
+	if same && len(password) <= maxPasswordBytes {
+		return ErrSamePassword
+	}
+	return nil
+}
+
+// maxPasswordBytes is the length after which bcrypt ignores the rest of a password that it compares.
+const maxPasswordBytes = 72
 
 // hashPassword returns the hash that is stored for a user's new password. The caller must be
 // allowed to set passwords. Errors are ready to be sent to the client.

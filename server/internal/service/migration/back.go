@@ -28,24 +28,26 @@ import (
 // passes progress messages to report.
 //
 // Back keeps no state besides etcd's revision, so it can be called again after an error.
+//
+// changed reports whether this call has copied a revision, or has stopped muster's writes.
 func Back(
 	ctx context.Context, from, to migrationstate.Cluster, options migrationstate.Switch, report func(activity string),
-) (revision int64, err error) {
+) (revision int64, changed bool, err error) {
 	b := &back{options: options, report: report, keeper: keeper{leases: map[int64]keptLease{}}}
 	ctx, stop := wait.Go(ctx, func(ctx context.Context) { b.keeper.run(ctx, from, to) })
 	defer stop()
 	for attempt := 0; ; attempt++ {
 		if revision, err = b.attempt(ctx, from, to, attempt); err == nil {
-			return revision, nil
+			return revision, revision != b.first || b.stopped && !b.stoppedBefore, nil
 		}
 		if isPermanent(err) {
-			return 0, b.giveUp(ctx, from, err)
+			return 0, false, b.giveUp(ctx, from, err)
 		}
 		if ctx.Err() == nil {
 			report("retrying: " + err.Error())
 		}
 		if wait.Sleep(ctx, checkInterval) != nil {
-			return 0, b.giveUp(ctx, from, context.Cause(ctx))
+			return 0, false, b.giveUp(ctx, from, context.Cause(ctx))
 		}
 	}
 }
@@ -104,6 +106,7 @@ type back struct {
 	report        func(activity string)
 	muster, etcd  *remote
 	copied        atomic.Int64 // etcd's revision
+	first         int64        // etcd's revision before this call
 	compared      comparison
 	stopped       bool // this call may have stopped muster's writes
 	stoppedBefore bool // an earlier call has stopped them
@@ -236,6 +239,7 @@ func (b *back) checkCopy(ctx context.Context) error {
 		return err
 	}
 	b.copied.Store(revision)
+	b.first = cmp.Or(b.first, revision)
 	b.compared = comparison{muster: b.muster, etcd: b.etcd, revision: b.copied.Load}
 	b.report(comparing)
 	err = b.compare(ctx)
