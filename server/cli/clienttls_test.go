@@ -100,6 +100,37 @@ func TestTLSToAPlainPort(t *testing.T) {
 	})
 }
 
+func TestMigrateUsesTLSWithoutAScheme(t *testing.T) {
+	bubble.Loopback(t, func(t testing.TB) {
+		ca, secure, plain := testcert.New(t, "ca"), nobody(t), nobody(t)
+		own := ca.Issue("n1", -time.Hour, time.Hour)
+		startServe(t, secure, "--name", "n1", "--single", "--data-dir", t.TempDir(), "--peer-listen", nobody(t), "--tls-cert", own.Cert, "--tls-key", own.Key)
+		startServe(t, plain, "--name", "n2", "--single", "--data-dir", t.TempDir(), "--peer-listen", nobody(t))
+		withToken := startWithToken(t, "--single")
+		awaitOutput(t, "written", "put", "a", "b", "--endpoint", secure, "--cacert", ca.File)
+		awaitOutput(t, "written", "put", "a", "b", "--endpoint", plain)
+		token := []string{"MUSTER_TOKEN_FILE=" + withToken.file}
+		for _, tt := range []struct {
+			env            []string
+			flags, warning string
+			code           cmdline.ExitCode
+		}{
+			{nil, secure + " --cacert " + ca.File, "", cmdline.ExitOK},
+			{token, secure + " --cacert " + ca.File, "", cmdline.ExitOK},
+			{nil, secure + " --insecure-skip-tls-verify", "", cmdline.ExitOK},
+			{nil, secure + " --insecure-transport=false", "can't be verified", cmdline.ExitFailed},
+			{token, withToken.addr + " --cacert " + ca.File, "", cmdline.ExitOK},
+			{nil, plain + " --cacert " + ca.File, "apply only to etcd", cmdline.ExitOK},
+			{nil, plain + ",remote.test:2379 --cacert " + ca.File, "muster: ", cmdline.ExitFailed}, // no plain text on the network
+		} {
+			code, _, stderr := runCommand(t, tt.env, strings.Fields("migrate status --endpoint "+tt.flags)...)
+			if code != tt.code || !strings.Contains(stderr, tt.warning) {
+				t.Errorf("%v %s: exit %d, %s", tt.env, tt.flags, code, stderr)
+			}
+		}
+	})
+}
+
 func TestErrorNamesTheVariableThatSetsTLS(t *testing.T) {
 	depth.NoRace(t)
 	bubble.Loopback(t, func(t testing.TB) {

@@ -39,9 +39,8 @@ type Client struct {
 	// Endpoints are the members' client addresses. The first one that has a quorum is used. Once an HTTP request has
 	// reached a member, the list is reduced to that member's address.
 	Endpoints []string
-	// ExplicitTLS restricts TLS to endpoints that begin with https://. If it is false, setting
-	// a certificate flag also enables TLS for endpoints without a scheme.
-	ExplicitTLS bool
+	// WithEtcd is set for a command whose certificate flags apply to an etcd too, and may be meant only for that.
+	WithEtcd bool
 	// Network, if not nil, replaces the operating system's network.
 	Network address.Host
 
@@ -80,15 +79,15 @@ func (c *Client) Complete(flags *pflag.FlagSet, env map[string]string, in io.Rea
 	if err != nil {
 		return err
 	}
-	forMuster := !c.ExplicitTLS || strings.Contains(strings.Join(c.Endpoints, ","), "https://")
-	if err := c.token.load(flags, env, c.certificates.given() && forMuster); err != nil {
+	hasCertificates := c.certificates.given() && (!c.WithEtcd || !c.onlyForEtcd(flags, env, prompt))
+	if err := c.token.load(flags, env, hasCertificates); err != nil {
 		return err
 	}
 	if c.token.warning != "" {
 		fmt.Fprintln(prompt, "warning:", c.token.warning)
 	}
 	c.tlsVariables = c.findTLSVariables(flags, sources)
-	secure := (c.certificates.given() || !c.etcdctl.insecureTransport) && !c.ExplicitTLS || c.token.tls != nil
+	secure := hasCertificates || !c.etcdctl.insecureTransport || c.token.tls != nil
 	if c.Endpoints, err = parseEndpoints(c.Endpoints, "--endpoint, MUSTER_ENDPOINT or ETCDCTL_ENDPOINTS", secure); err != nil {
 		return err
 	}

@@ -2,10 +2,16 @@ package client
 
 import (
 	"cmp"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/kv/migrationstate"
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
@@ -43,13 +49,42 @@ func (e *Etcd) Cluster(c *Client) (migrationstate.Cluster, error) {
 		other.User, other.Password, _ = strings.Cut(e.user, ":")
 	}
 	var err error
-	if other.Endpoints, err = parseEndpoints(e.endpoints, "--"+e.flag, other.certificates.given()); err != nil {
+	if other.Endpoints, err = parseEndpoints(e.endpoints, "--"+e.flag, other.certificates.given() || !c.etcdctl.insecureTransport); err != nil {
 		return migrationstate.Cluster{}, err
 	}
 	if _, err := other.certificates.config(); err != nil {
 		return migrationstate.Cluster{}, err
 	}
 	return other.Cluster()
+}
+
+// onlyForEtcd reports whether the certificate flags are known not to be meant for muster's endpoints without a scheme.
+// That is so in two cases, in which no attacker can weaken the connection: the member is on this machine and has no TLS,
+// or it has a certificate of a cluster's own authority, which the cluster token of the environment can verify instead.
+func (c *Client) onlyForEtcd(flags *pflag.FlagSet, env map[string]string, warnings io.Writer) bool {
+	endpoints, invalid := parseEndpoints(c.Endpoints, "", false)
+	config, unreadable := c.certificates.config()
+	if invalid != nil || unreadable != nil || flags.Changed("token-file") || strings.Contains(strings.Join(c.Endpoints, ","), "://") {
+		return false
+	}
+	hasToken := env["MUSTER_TOKEN_FILE"]+env["MUSTER_TOKEN"] != ""
+	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: config, DialContext: address.Dialer(c.Network)}
+	probe := http.Client{Transport: transport, Timeout: probeTimeout}
+	for _, endpoint := range endpoints {
+		resp, err := probe.Get("https://" + endpoint + "/version") //nolint:noctx // it has a timeout
+		if err == nil {
+			_ = resp.Body.Close() // only the handshake matters
+			return false
+		}
+		if untrusted, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+			return hasToken && strings.HasPrefix(untrusted.UnverifiedCertificates[0].Issuer.CommonName, "muster ")
+		}
+		if isPlainServer(err) && !slices.ContainsFunc(endpoints, IsPlainRemote) {
+			cmdline.Printf(warnings, "warning: the member at %s does not use TLS, so the certificates apply only to etcd\n", endpoint)
+			return true
+		}
+	}
+	return false
 }
 
 // Cluster returns the client's settings, with the content of its certificate files.

@@ -93,7 +93,7 @@ func startMigration(ctx context.Context, s *client.Session, before migration.Sta
 // migrationCommand is like client.ServerCommand, but the certificate flags may be meant only for etcd.
 func migrationCommand(p *cmdline.Process, cmd *cobra.Command, run client.SessionFunc) *cobra.Command {
 	c := client.New(cmd.Flags(), p.Network)
-	c.ExplicitTLS = true
+	c.WithEtcd = true
 	return client.CommandWith(p, c, cmd, client.NeedsServer(run))
 }
 
