@@ -42,6 +42,7 @@ type Store struct {
 type machine interface {
 	statemachine.Machine
 	statemachine.Verifier
+	storehooks.Copier
 	storehooks.Preparer
 	storehooks.Sized
 	storehooks.Waiter

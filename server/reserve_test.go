@@ -10,6 +10,7 @@ import (
 	mathrand "math/rand/v2"
 	"slices"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -239,8 +240,10 @@ func TestRunbookWorksWhenHistoryFillsTheDisk(t *testing.T) {
 		members, writers int
 		value            int
 		quota, inodes    int64
+		noLinks          bool
 	}{
 		{name: "one member", members: 1, writers: 1, value: 50_000},
+		{name: "no hard links", members: 1, writers: 1, value: 50_000, noLinks: true},
 		{name: "three members", members: 3, writers: 2, value: 100_000},
 		{name: "many large puts", members: 1, writers: 24, value: 200_000},
 		{name: "quota", members: 1, writers: 1, value: 50_000, quota: size / 4 * 3},
@@ -253,6 +256,9 @@ func TestRunbookWorksWhenHistoryFillsTheDisk(t *testing.T) {
 			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 				hosts := c.Found(tc.members, func(h *servertest.Host) {
 					h.Config.Limits.QuotaBytes = tc.quota
+					if tc.noLinks {
+						refuseLinks(h, syscall.EPERM)
+					}
 					if h.SetCapacity(size, 0); tc.inodes > 0 {
 						h.SetCapacity(1<<30, tc.inodes)
 					}

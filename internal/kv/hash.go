@@ -130,8 +130,11 @@ func readToHash(ctx context.Context, s *Store, f func(*engine.Database, pebble.R
 
 // withCheckpoint is like withSnapshot, but reading the view leaves the store's cache as it is. Pebble has no iterators
 // that bypass the cache, so the view is a checkpoint of the database. A checkpoint needs a flush; if the disk has no
-// room for that, f reads the live database.
+// room for that, or the checkpoint would be a copy of all tables, f reads the live database.
 func withCheckpoint(s *Store, f func(*engine.Database, pebble.Reader, *engine.State) error) error {
+	if s.CopiesFiles() {
+		return withSnapshot(s, f)
+	}
 	dir, opened := engineOf(s).Path(fmt.Sprint(engine.TempPrefix, s.tempDirs.Add(1))), false
 	err := engineOf(s).Use(func(d *engine.Database) error {
 		return engineOf(s).WithCheckpoint(d, dir, func(db pebble.Reader) error {

@@ -1,6 +1,10 @@
 package kv
 
-import "github.com/musterhq/muster/internal/kv/engine"
+import (
+	"context"
+
+	"github.com/musterhq/muster/internal/kv/engine"
+)
 
 // Prepare implements [storehooks.Preparer]. It flushes the database, so that a
 // Checkpoint right afterwards has little left to flush.
@@ -10,8 +14,16 @@ func (s *Store) Prepare() error { return engineOf(s).Use(engineOf(s).PrepareChec
 func (s *Store) Flush() error { return engineOf(s).Use(engineOf(s).FlushPaced) }
 
 // Checkpoint implements [statemachine.Machine]. The tables in the snapshot are hard
-// links. The caller must sync the snapshot.
+// links, or else copies. The caller must sync the snapshot.
 func (s *Store) Checkpoint(dir string) error { return engineOf(s).Checkpoint(dir) }
+
+// CopiesFiles implements [storehooks.Copier].
+func (s *Store) CopiesFiles() bool { return engineOf(s).CopiesFiles() }
+
+// BeginCheckpoint implements [storehooks.Copier].
+func (s *Store) BeginCheckpoint(dir string) (finish func(context.Context) error, err error) {
+	return engineOf(s).BeginCheckpoint(dir)
+}
 
 // Durable implements [statemachine.Machine]. It returns the applied index of the last flush.
 func (s *Store) Durable() (uint64, error) {

@@ -18,6 +18,7 @@ import (
 
 var (
 	_ statemachine.Machine  = (*Store)(nil)
+	_ storehooks.Copier     = (*Store)(nil)
 	_ storehooks.Preparer   = (*Store)(nil)
 	_ storehooks.Sized      = (*Store)(nil)
 	_ statemachine.Verifier = (*Store)(nil)

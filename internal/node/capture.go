@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/storehooks"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -82,6 +83,16 @@ func (cs *captures) checkpoint(dir string) (func() error, error) {
 		return nil, err
 	}
 	return cs.start(state, func(ctx context.Context) error { return state.Checkpoint(ctx, dir) }).wait, nil
+}
+
+// copy is like checkpoint, for a machine that copies its files. The member takes one snapshot at a time, and hashes
+// only a Capturer in the background, so no other capture is running.
+func (cs *captures) copy(m storehooks.Copier, dir string) (func() error, error) {
+	finish, err := m.BeginCheckpoint(dir)
+	if err != nil {
+		return nil, err
+	}
+	return cs.start(io.NopCloser(nil), finish).wait, nil
 }
 
 // interrupt cancels the background job that reads a point-in-time view of the state machine, such as writing a

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/ballast"
+	"github.com/musterhq/muster/internal/storehooks"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -193,7 +194,26 @@ func (r *reserve) measure() (s ballast.Space) {
 		s.Free.Inodes, s.Total.Inodes = int64(min(u.FreeInodes, math.MaxInt32)), int64(min(u.Inodes, math.MaxInt32))
 	}
 	s.Needs = r.Needs(s)
+	if m := storehooks.Copying(r.n.cfg.Disk.Machine); m != nil {
+		r.countCopies(&s, m)
+	}
 	return s
+}
+
+// countCopies raises the reserve of a machine whose snapshots are copies. The next snapshot needs room beside the
+// newest one. If it is larger, deleting the older one frees too little for the snapshot after it, so the growth counts twice.
+func (r *reserve) countCopies(s *ballast.Space, m storehooks.Copier) {
+	store := r.n.cfg.Disk.Snapshots
+	size, _ := m.ImageBytes()
+	growth := size
+	if newest := store.Newest(); newest != nil {
+		growth = max(size-newest.Size(), 0)
+	}
+	s.Work.Bytes = max(s.Work.Bytes, size+growth)
+	if s.Free.Bytes < 4*s.Needed().Bytes { // measuring is slow, so do it only on a filling disk
+		_, others := store.Space()
+		s.Begun = max(s.Begun, others)
+	}
 }
 
 // makeRoom is like measure. If the disk lacks the given room, makeRoom first replaces the log and an outdated snapshot

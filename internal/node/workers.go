@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/storehooks"
 )
 
 // appender writes the log until the node ends. It writes all waiting jobs together, with one
@@ -57,6 +58,8 @@ func (n *Node) applier() {
 	a := &member.Applier{Self: n.cfg.Self.NodeID, Machine: n.cfg.Disk.Machine, Snapshots: n.cfg.Disk.Snapshots}
 	if n.captures.machine != nil {
 		a.Capture = n.captures.checkpoint
+	} else if m := storehooks.Copying(a.Machine); m != nil {
+		a.Capture = func(dir string) (func() error, error) { return n.captures.copy(m, dir) }
 	}
 	a.TakeWaiter = func(seq uint64) member.Waiter {
 		p := n.waiters.take(seq)

@@ -1,7 +1,11 @@
 // Package storehooks defines the optional interfaces of a state machine that only muster's own store implements.
 package storehooks
 
-import "github.com/musterhq/muster/statemachine"
+import (
+	"context"
+
+	"github.com/musterhq/muster/statemachine"
+)
 
 // Previewer is implemented by machines that need to know commands before they are applied. That lets the server
 // serve some requests while Apply is busy with a long command.
@@ -39,6 +43,27 @@ type Sized interface {
 	// ImageBytes is called every few seconds from another goroutine, possibly
 	// during Apply.
 	ImageBytes() (size int64, settled bool)
+}
+
+// Copier is implemented by Sized machines whose checkpoints are copies if the file system has no hard links.
+type Copier interface {
+	Sized
+
+	// CopiesFiles reports whether a checkpoint copies the whole state. The result doesn't change after Open.
+	CopiesFiles() bool
+
+	// BeginCheckpoint is called instead of Checkpoint if CopiesFiles is true. It returns as soon as later calls of
+	// Apply can't change the checkpoint. finish is then called once, concurrently with Apply. It returns when the
+	// checkpoint is complete, or soon after ctx has ended.
+	BeginCheckpoint(dir string) (finish func(ctx context.Context) error, err error)
+}
+
+// Copying returns m if its checkpoints are copies, and otherwise nil.
+func Copying(m statemachine.Machine) Copier {
+	if c, ok := m.(Copier); ok && c.CopiesFiles() {
+		return c
+	}
+	return nil
 }
 
 // Waiter is implemented by machines that wait while the disk is full, instead

@@ -24,11 +24,11 @@ import (
 // is meant to be stored outside the cluster, so its files contain no trace of the backup journal, the settings of
 // backups or of a migration, or earlier passwords. They contain compacted history only if keepCompacted is set.
 //
-// A table of key versions is hard-linked if nothing in it must be left out. Otherwise it is filtered: its remaining
+// A table of key versions is taken as it is if nothing in it must be left out. Otherwise it is filtered: its remaining
 // versions are written to a new table on the same level. All other records, such as leases and users, are read through
 // Pebble and written to new tables.
 //
-// A blob file is hard-linked with the tables that refer to it. A filtered table gets its values in place of the
+// A blob file is taken with the tables that refer to it. A filtered table gets its values in place of the
 // references.
 func (e *Engine) CleanCopy(
 	ctx context.Context, d *Database, dir string, keepCompacted bool, progress func(percent int),
@@ -37,6 +37,12 @@ func (e *Engine) CleanCopy(
 	c.from, c.to = e.FS.PathJoin(dir, "source"), e.FS.PathJoin(dir, SnapshotDB)
 	if err := e.FS.MkdirAll(c.to, 0o700); err != nil {
 		return nil, err
+	}
+	if e.CopiesFiles() { // the member must keep room for a snapshot of its own
+		fs, _ := storefs.Files(e.FS)
+		if err := fsys.CheckSpace(fs, dir, 2*LiveBytes(d.DB.Metrics())); err != nil {
+			return nil, err
+		}
 	}
 	err = e.WithCheckpoint(d, c.from, func(r pebble.Reader) (err error) {
 		c.db = r.(*pebble.DB)
@@ -269,7 +275,7 @@ func (c *copier) scan(t *copiedTable, visit func(pebble.InternalKey, pebble.Lazy
 	return nil
 }
 
-// copyTables hard-links or rewrites all files into the target directory, and lists the tables in c.copied.
+// copyTables moves or rewrites all files into the target directory, and lists the tables in c.copied.
 func (c *copier) copyTables(progress func(percent int)) error {
 	var need int64
 	for _, t := range c.tables {
@@ -289,38 +295,38 @@ func (c *copier) copyTables(progress func(percent int)) error {
 		others, err = c.writeOthers()
 		return err
 	})
+	var unchanged []string
+	keep := func(name string) {
+		unchanged = append(unchanged, name)
+		g.Go(func() error {
+			return c.e.verifyFile(c.e.FS.PathJoin(c.from, name), func(int) error { return ctx.Err() })
+		})
+	}
 	done, files := 0, len(c.tables)+len(c.copied.blobs)
 	for _, t := range c.tables {
 		progress(100 * done / files)
 		done++
-		g.Go(func() error {
-			if t.filter {
-				return c.filter(t)
-			}
-			return c.link(t.Name())
-		})
+		if t.filter {
+			g.Go(func() error { return c.filter(t) })
+		} else {
+			keep(t.Name())
+		}
 	}
 	for _, b := range c.copied.blobs {
 		progress(100 * done / files)
 		done++
-		g.Go(func() error { return c.link(b.name()) })
+		keep(b.name())
 	}
 	err := g.Wait()
+	for _, name := range unchanged { // only now has the last reader of the checkpoint finished
+		err = cmp.Or(err, c.e.FS.Rename(c.e.FS.PathJoin(c.from, name), c.e.FS.PathJoin(c.to, name)))
+	}
 	for _, t := range append(c.tables, others...) {
 		if t.size > 0 {
 			c.copied.tables[t.number] = t.tableInfo
 		}
 	}
 	return err
-}
-
-// link verifies a table or a blob file, and adds it to the copy unchanged.
-func (c *copier) link(name string) error {
-	from := c.e.FS.PathJoin(c.from, name)
-	if err := c.e.verifyFile(from, func(int) error { return c.ctx.Err() }); err != nil {
-		return err
-	}
-	return vfs.LinkOrCopy(c.e.FS, from, c.e.FS.PathJoin(c.to, name))
 }
 
 // filter rewrites the SSTable t without the records that [Engine.CleanCopy] omits. Dropping a tombstone is safe,

@@ -42,6 +42,7 @@ type Database struct {
 	// checkpointDir is set during Engine.Checkpoint. Pebble writes a checkpoint through the database's own file system,
 	// which needs the directory to know whose syncs it may skip.
 	checkpointDir atomic.Pointer[string]
+	background    atomic.Pointer[backgroundCheckpoint] // set from Engine.BeginCheckpoint until that checkpoint has ended
 
 	blobs                  blobState
 	load                   load

@@ -31,6 +31,8 @@ type Engine struct {
 	Room  *fsys.Room    // makes writers wait while the disk is full
 	cache *pebble.Cache // set by Open
 
+	copies atomic.Bool // set by Open; see CopiesFiles
+
 	Separate  atomic.Bool // new large values are written to blob files; see kv.Options.BlobFiles
 	BlobDepth int         // if not 0, replaces the limit on overlapping blob files; see Engine.separation
 
@@ -99,6 +101,7 @@ func (e *Engine) Open(dir string, attach func(*Database) error) (err error) {
 	if err != nil {
 		return fmt.Errorf("kv: open store %s: %w", dir, err)
 	}
+	e.copies.Store(e.lacksLinks())
 	e.cache = pebble.NewCache(e.CacheBytes)
 	d, err := e.openDatabase(name)
 	if err == nil {

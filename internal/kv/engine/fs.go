@@ -7,6 +7,8 @@ import (
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // engineFS is the file system of one database. If the disk is full, its operations
@@ -54,6 +56,11 @@ func (fs engineFS) retry(name string, change func() error) error {
 func (fs engineFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	if err := fs.syncBeforeMarker(name); err != nil {
 		return nil, err
+	}
+	if b := fs.d.background.Load(); b != nil && strings.HasPrefix(name, b.dir) {
+		if err := b.beforeCreate(); err != nil {
+			return nil, err
+		}
 	}
 	flush, rewrite := c == "pebble-memtable-flush", c == "pebble-blob-file-rewrite"
 	compaction := c == "pebble-compaction" || rewrite
@@ -134,7 +141,7 @@ func (fs engineFS) OpenDir(name string) (vfs.File, error) {
 
 // Link implements vfs.FS.
 func (fs engineFS) Link(from, to string) error {
-	return fs.retry(to, func() error { return fs.FS.Link(from, to) })
+	return fs.retry(to, func() error { return linkFS{fs.FS}.Link(from, to) })
 }
 
 // Rename implements vfs.FS.
@@ -217,11 +224,13 @@ func (f engineFile) Sync() error {
 // failures have other error numbers.
 func (f engineFile) SyncData() error { return f.sync(func() error { return repeat(f.File.SyncData) }) }
 
-// SyncTo implements vfs.File.
+// SyncTo implements vfs.File. It only starts the writes early, so a file system need not support it: Sync follows.
 func (f engineFile) SyncTo(length int64) (full bool, err error) {
 	err = f.sync(func() error {
 		return repeat(func() error {
-			full, err = f.File.SyncTo(length)
+			if full, err = f.File.SyncTo(length); fsys.IsUnsupported(err) {
+				return nil
+			}
 			return err
 		})
 	})

@@ -55,7 +55,7 @@ func (e *Engine) CopyStopped(path, dir string) error {
 		switch {
 		case err != nil:
 		case hasBlocks(name):
-			err = vfs.LinkOrCopy(e.FS, from, to)
+			err = vfs.LinkOrCopy(linkFS{e.FS}, from, to)
 		case name != "LOCK":
 			err = vfs.Copy(e.FS, from, to)
 		}

@@ -1,9 +1,11 @@
 package engine
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -33,15 +35,60 @@ func (e *Engine) Checkpoint(dir string) error {
 		}
 		d.checkpointDir.Store(new(e.FS.PathJoin(dir)))
 		defer d.checkpointDir.Store(nil)
-		if err := d.DB.Checkpoint(e.FS.PathJoin(dir, SnapshotDB)); err != nil {
-			return fmt.Errorf("kv: write snapshot %s: %w", dir, engineError(e.Path(d.name), err))
-		}
-		return nil
+		return e.writeSnapshot(d, dir)
 	})
 }
 
+func (e *Engine) writeSnapshot(d *Database, dir string) error {
+	if err := d.DB.Checkpoint(e.FS.PathJoin(dir, SnapshotDB)); err != nil {
+		return fmt.Errorf("kv: write snapshot %s: %w", dir, engineError(e.Path(d.name), err))
+	}
+	return nil
+}
+
+// backgroundCheckpoint is a checkpoint that [Engine.BeginCheckpoint] has begun.
+type backgroundCheckpoint struct {
+	dir          string
+	beforeCreate func() error // is called for each file in dir; an error ends the checkpoint
+}
+
+// BeginCheckpoint is like [Engine.Checkpoint], but returns as soon as later commands can't change the snapshot. The
+// caller must call finish, which waits until the files are written and synced, or gives up when its context ends.
+func (e *Engine) BeginCheckpoint(dir string) (finish func(context.Context) error, err error) {
+	var result error
+	begun, done := make(chan struct{}), make(chan struct{})
+	begin := sync.OnceFunc(func() { close(begun) })
+	running, cancel := context.WithCancel(context.Background())
+	go func() {
+		defer close(done)
+		defer cancel()
+		result = e.Use(func(d *Database) error {
+			if err := e.Flush(d); err != nil {
+				return err
+			}
+			// Pebble creates the first file after it has chosen the tables, and keeps them until it has copied all.
+			beforeCreate := func() error { begin(); return running.Err() }
+			d.background.Store(&backgroundCheckpoint{e.FS.PathJoin(dir, SnapshotDB), beforeCreate})
+			defer d.background.Store(nil)
+			return e.writeSnapshot(d, dir)
+		})
+	}()
+	select {
+	case <-begun:
+	case <-done:
+		if result != nil {
+			return nil, result
+		}
+	}
+	return func(ctx context.Context) error {
+		defer context.AfterFunc(ctx, cancel)()
+		<-done
+		return result
+	}, nil
+}
+
 // WithCheckpoint passes a read-only copy of d to the read callback. The copy includes everything applied so far, and
-// has its own small cache. It consists of hard links in dir, which WithCheckpoint creates and afterwards removes.
+// has its own small cache. It consists of hard links or copies in dir, which WithCheckpoint creates and afterwards removes.
 func (e *Engine) WithCheckpoint(d *Database, dir string, read func(pebble.Reader) error) (err error) {
 	if err := e.FlushPaced(d); err != nil {
 		return err
@@ -193,7 +240,7 @@ func (e *Engine) copySnapshot(dir, name string) (empty bool, err error) {
 	for _, f := range files {
 		src, dst := disk.PathJoin(from, f), e.Path(name, f)
 		if hasBlocks(f) {
-			err = vfs.LinkOrCopy(disk, src, dst)
+			err = vfs.LinkOrCopy(linkFS{disk}, src, dst)
 		} else {
 			err = vfs.Copy(disk, src, dst)
 		}

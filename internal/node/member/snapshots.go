@@ -117,7 +117,8 @@ const smallSnapshot = 1 << 20
 
 // interval returns how many bytes are logged between two snapshots.
 func (s *Snapshots) interval() int64 {
-	if sharesFiles := s.machineBytes > 0; sharesFiles || s.current.snap == nil || s.current.snap.Size() <= smallSnapshot {
+	sharesFiles := s.machineBytes > 0 && storehooks.Copying(s.disk.Machine) == nil
+	if sharesFiles || s.current.snap == nil || s.current.snap.Size() <= smallSnapshot {
 		return s.cfg.SnapshotLogBytes
 	}
 	// Scale the interval with the snapshot size. Each snapshot copies the whole state, so with a fixed interval the

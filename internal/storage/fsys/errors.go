@@ -22,6 +22,12 @@ func IsTemporary(err error) bool { return isOneOf(err, temporary) }
 // the disk or the file system can't read it back.
 func IsLost(err error) bool { return errors.Is(err, fs.ErrNotExist) || isOneOf(err, unreadable) }
 
+// IsUnsupported reports whether err may say that the file system lacks an optional operation, such as a hard link.
+// File systems and sandboxes differ in the error that they return for that.
+func IsUnsupported(err error) bool {
+	return errors.Is(err, errors.ErrUnsupported) || errors.Is(err, fs.ErrPermission) || isOneOf(err, unsupported)
+}
+
 func isOneOf(err error, list []syscall.Errno) bool {
 	no, ok := errors.AsType[syscall.Errno](err)
 	return ok && slices.Contains(list, no)
