@@ -21,12 +21,9 @@ import (
 // With noHistory, Import compacts the store at its last revision. The result may be much smaller than the file, so the
 // free disk space is not checked in advance.
 func Import(ctx context.Context, file, dir string, noHistory bool, progress func(percent int)) error {
-	f, err := etcdsnap.Open(ctx, file)
+	f, err := openToImport(ctx, file)
 	if err != nil {
 		return err
-	}
-	if len(f.Quotas) > MaxQuotas {
-		return etcdsnap.Damaged("it has %d quotas", len(f.Quotas))
 	}
 	if err := fsys.CheckSpace(fsys.FromContext(ctx), dir, f.Size); err != nil && !noHistory {
 		return err
@@ -36,4 +33,12 @@ func Import(ctx context.Context, file, dir string, noHistory bool, progress func
 	return loadWith(ctx, dir, noHistory, scratch, func(l journal.Loader) error {
 		return l.(*bulk.Loader).File(f, progress)
 	})
+}
+
+func openToImport(ctx context.Context, file string) (*etcdsnap.File, error) {
+	f, err := etcdsnap.Open(ctx, file)
+	if err == nil && len(f.Quotas) > MaxQuotas {
+		return nil, etcdsnap.Damaged("it has %d quotas", len(f.Quotas))
+	}
+	return f, err
 }

@@ -1,7 +1,6 @@
 package kv
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"math"
@@ -32,16 +31,6 @@ type FoundingOptions struct {
 	// BackupRecord is the encoded state with which the new cluster's backup service starts. If it is empty, the
 	// service starts without settings. Programs other than the muster server leave it empty.
 	BackupRecord string
-}
-
-// SnapshotInfo describes the content of a snapshot.
-type SnapshotInfo struct {
-	Applied   uint64 // index of the last applied log entry
-	Revision  int64
-	Compacted int64 // -1: there was no compaction
-	Keys      int64 // number of keys that exist at Revision
-	Versions  int64 // number of readable versions of all keys
-	Hash      KeysHash
 }
 
 // PrepareFounding turns the snapshot in dir into the initial state of a new cluster, and returns the cluster's starting
@@ -146,28 +135,3 @@ const maxBumpedRevision int64 = math.MaxInt64 / 2
 // firstIndex is the lowest applied index of a snapshot with content. Index 1 is the
 // empty initial state of a cluster.
 const firstIndex = 2
-
-// InspectSnapshot describes the content of dir, which [Import] or [Store.Checkpoint] has written.
-// It reads all keys, and changes none.
-func InspectSnapshot(ctx context.Context, fs vfs.FS, dir string) (info SnapshotInfo, err error) {
-	s := newTemporary(fs)
-	err = engineOf(s).WithSnapshot(dir, func(d *engine.Database) (err error) {
-		st := d.State.Load()
-		info.Applied, info.Revision, info.Compacted = st.Applied, st.Current, st.Compacted
-		if info.Hash, err = s.HashKV(ctx, 0); err != nil {
-			return err
-		}
-		var last []byte
-		return scanVersions(ctx, d.DB, st.Current, st.Compacted, func(c mvcc.Change, isReadable bool) error {
-			if !isReadable {
-				return nil
-			}
-			if !c.Deleted() && !bytes.Equal(c.Key, last) { // the newest version of a key comes first
-				info.Keys++
-			}
-			info.Versions, last = info.Versions+1, append(last[:0], c.Key...)
-			return nil
-		})
-	})
-	return info, err
-}

@@ -1,7 +1,9 @@
 package bulk
 
 import (
+	"bytes"
 	"cmp"
+	"context"
 	"encoding/binary"
 	"errors"
 	"slices"
@@ -80,15 +82,44 @@ func (l *Loader) sortFile(f *etcdsnap.File, advance func() error) (batches uint6
 
 // writeFile writes the key versions that sortFile has sorted, unless they are compacted.
 func (l *Loader) writeFile(f *etcdsnap.File, advance func() error) error {
+	s := &scan{Loader: l}
+	err := l.readSorted(f, advance, func(c, _ *mvcc.Change, key, stored []byte) error {
+		return cmp.Or(s.add(c), l.tables.Set(key, stored))
+	})
+	if err = cmp.Or(err, s.end()); err != nil {
+		return err
+	}
+	return l.tables.Ingest(l.ctx)
+}
+
+// WalkFile checks f as [Loader.File] does, but builds no database. It visits the key versions in the order of a
+// database, and says whether each can still be read.
+func WalkFile(ctx context.Context, f *etcdsnap.File, scratch Scratch, visit func(c mvcc.Change, isReadable bool) error) error {
+	l := &Loader{ctx: ctx, sorter: Sorter{Scratch: scratch}}
+	defer l.sorter.Close()
+	if err := l.Begin(f.State); err != nil {
+		return err
+	}
+	if _, err := l.sortFile(f, ctx.Err); err != nil {
+		return err
+	}
+	return l.readSorted(f, ctx.Err, func(c, previous *mvcc.Change, _, _ []byte) error {
+		replaced := previous.Main <= f.Compacted && bytes.Equal(c.Key, previous.Key)
+		return visit(*c, c.Main > f.Compacted || !c.Deleted() && !replaced)
+	})
+}
+
+// readSorted visits the key versions that sortFile has sorted, unless they are compacted. visit also gets the version
+// before c in that order, without its value, and the key and value under which a database stores c.
+func (l *Loader) readSorted(f *etcdsnap.File, advance func() error, visit func(c, previous *mvcc.Change, key, stored []byte) error) error {
 	values, err := f.OpenRaw()
 	if err != nil {
 		return err
 	}
 	defer values.Close()
-	s := &scan{Loader: l}
 	var c, previous mvcc.Change
 	var unescaped, stored []byte
-	err = l.sorter.Drain(l.ctx, func(key, record []byte) error {
+	return l.sorter.Drain(l.ctx, func(key, record []byte) error {
 		valueAt, n := binary.Uvarint(record)
 		valueLen, m := binary.Uvarint(record[n:])
 		record = record[n+m:]
@@ -98,9 +129,8 @@ func (l *Loader) writeFile(f *etcdsnap.File, advance func() error) error {
 		if c.Meta, c.Value, valueOK = mvcc.SplitValue(stored, c.Main); !keyOK || !valueOK {
 			return errors.New("a temporary file is damaged")
 		}
-		obsolete := l.isObsolete(&c, &previous)
-		previous.Key, previous.Revision = append(previous.Key[:0], c.Key...), c.Revision
-		if err := advance(); err != nil || obsolete {
+		defer func() { previous.Key, previous.Revision = append(previous.Key[:0], c.Key...), c.Revision }()
+		if err := advance(); err != nil || l.isObsolete(&c, &previous) {
 			return err
 		}
 		if valueLen > 0 {
@@ -108,10 +138,6 @@ func (l *Loader) writeFile(f *etcdsnap.File, advance func() error) error {
 				return err
 			}
 		}
-		return cmp.Or(s.add(&c), l.tables.Set(key, stored))
+		return visit(&c, &previous, key, stored)
 	})
-	if err = cmp.Or(err, s.end()); err != nil {
-		return err
-	}
-	return l.tables.Ingest(l.ctx)
 }

@@ -95,11 +95,20 @@ func viewFile(path string, read func(*bolt.Tx) error) (err error) {
 	if errors.Is(err, bolterrors.ErrTimeout) {
 		return errors.New("a running etcd has locked the file; stop etcd, or use `etcdctl snapshot save`")
 	}
+	if fsys.IsUnsupported(err) {
+		return fmt.Errorf("lock %s and map it into memory: %w", path, err)
+	}
 	if err != nil {
 		return Damaged("the database can't be opened: %v", err)
 	}
 	defer db.Close()
 	return db.View(read)
+}
+
+// CanMap reports whether the file system of f has the locks and the memory mapping that [Open] needs. Some network
+// file systems and shared folders don't. It returns true if bbolt refuses the content of f.
+func CanMap(f fsys.OSFile) bool {
+	return !fsys.IsUnsupported(viewFile(f.Name(), func(*bolt.Tx) error { return nil }))
 }
 
 // checkVersion rejects files written by etcd 3.8 or later, which may hold data that muster would drop. Files from

@@ -79,8 +79,6 @@ func detect(start []byte, isSnapshot func(start []byte) bool) Format {
 	switch {
 	case notTar == nil, has(257, "ustar\x0000"), has(257, "ustar  \x00"): // before the others: a tar file may begin with any bytes
 		return Tar
-	case isSnapshot(start):
-		return plainSnapshot
 	case has(0, "\x1f\x8b\x08"):
 		return Gzip
 	case has(0, "\x28\xb5\x2f\xfd"), has(1, "\x2a\x4d\x18") && start[0]>>4 == 5: // a frame, or a skippable frame
@@ -91,6 +89,8 @@ func detect(start []byte, isSnapshot func(start []byte) bool) Format {
 		return Xz
 	case has(0, "PK\x03\x04"), has(0, "PK\x05\x06"):
 		return Zip
+	case isSnapshot(start): // last: compressed data may happen to have bbolt's magic number at the same offset
+		return plainSnapshot
 	}
 	return ""
 }

@@ -40,10 +40,9 @@ func snapshotStatusCommand(p *cmdline.Process, etcdutl bool) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status FILE",
 		Short: "Verify a snapshot, and show what it contains",
-		Long: `Verify a snapshot, and show what it contains. The command unpacks the snapshot into a
-temporary directory (TMPDIR), which needs as much free space as the plain snapshot has,
-or twice as much unless FILE is the plain snapshot. If the snapshot was saved in doubt, the
-command says what it may lack.
+		Long: `Verify a snapshot, and show what it contains. A plain file needs no writable directory.
+Other input is first unpacked into a temporary file (TMPDIR). If the snapshot was saved in
+doubt, the command says what it may lack.
 
 ` + snapshotFileHelp,
 		Args: cmdline.Args(1, 1),

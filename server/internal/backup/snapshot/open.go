@@ -3,6 +3,7 @@ package snapshot
 import (
 	"bufio"
 	"context"
+	"errors"
 	"io"
 
 	"github.com/musterhq/muster/internal/kv"
@@ -35,45 +36,61 @@ type Info struct {
 	Library *library.Saved // see File.Library; if it is set, SnapshotInfo is zero
 }
 
-// Describe verifies a snapshot and describes its content. It extracts the snapshot in opt.TempDir, which needs as much
-// free space as the uncompressed snapshot takes. It needs twice that if the input must first be copied there; see
-// Options.TempDir.
+// Describe verifies a snapshot and describes its content. It reads a plain file in place, and then needs no writable
+// directory. Other input is first copied to opt.TempDir.
 func Describe(ctx context.Context, r io.Reader, opt Options) (info Info, err error) {
-	err = withExtracted(ctx, r, opt, func(dir string, f *File) (err error) {
-		if info.Bytes, info.Doubt, info.Library = f.digest.size, f.Doubt, f.Library; f.Library == nil {
-			info.SnapshotInfo, err = kv.InspectSnapshot(ctx, storefs.For(fsys.FromContext(ctx)), dir)
+	f, err := Open(ctx, r, opt)
+	if err != nil {
+		return info, err
+	}
+	defer f.Close()
+	info = Info{Bytes: f.digest.size, Doubt: f.Doubt, Library: f.Library}
+	if f.Library == nil {
+		info.SnapshotInfo, err = f.inspect(ctx, opt.TempDir)
+	}
+	return info, withName(r, err)
+}
+
+func (f *File) inspect(ctx context.Context, tempDir string) (info kv.SnapshotInfo, err error) {
+	fs := fsys.FromContext(ctx)
+	if !f.digest.native {
+		err = UseScratch(fs, tempDir, func(dir string) (err error) {
+			info, err = kv.InspectFile(ctx, fs, f.path, dir)
+			return err
+		})
+		if errors.Is(err, ErrScratch) || fsys.IsFull(err) {
+			return kv.InspectFile(ctx, fs, f.path, "") // with all keys in memory, as in etcdutl
 		}
-		return withName(r, err)
-	})
-	return info, err
+		return info, err
+	}
+	file, err := fs.Open(f.path)
+	if err != nil {
+		return info, err
+	}
+	defer file.Close()
+	const dir = "snapshot"
+	files, err := snapshotv1.InPlace(io.NewSectionReader(file, 0, f.digest.size), dir)
+	if err != nil {
+		return info, err
+	}
+	return kv.InspectSnapshot(ctx, files, dir)
 }
 
 // WithStore verifies a snapshot, loads it into a temporary store, and passes that store and the snapshot's note to
-// read. It needs as much disk space as [Describe].
+// read. The store is in opt.TempDir, which needs as much free space as the uncompressed snapshot takes. It needs twice
+// that if the input must first be copied there.
 func WithStore(ctx context.Context, r io.Reader, opt Options, read func(*kv.Store, Note) error) error {
-	return withExtracted(ctx, r, opt, func(dir string, f *File) error {
-		return kv.ReadSnapshot(storefs.For(fsys.FromContext(ctx)), dir, func(s *kv.Store) error {
-			return read(s, f.Note)
-		})
-	})
-}
-
-// withExtracted extracts the snapshot in r into a temporary directory, and passes that directory and the open snapshot
-// to the callback. A file of Node.Backup is not extracted.
-func withExtracted(ctx context.Context, r io.Reader, opt Options, use func(dir string, f *File) error) error {
 	f, err := Open(ctx, r, opt)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if f.Library != nil {
-		return use("", f)
-	}
-	return UseScratch(fsys.FromContext(ctx), opt.TempDir, func(dir string) error {
+	fs := fsys.FromContext(ctx)
+	return UseScratch(fs, opt.TempDir, func(dir string) error {
 		if err := f.Extract(ctx, dir); err != nil {
 			return err
 		}
-		return use(dir, f)
+		return kv.ReadSnapshot(storefs.For(fs), dir, func(s *kv.Store) error { return read(s, f.Note) })
 	})
 }
 
@@ -98,7 +115,7 @@ func Open(ctx context.Context, r io.Reader, opt Options) (*File, error) {
 	f, fs := &File{input: r, progress: opt.Progress}, fsys.FromContext(ctx)
 	plain := fsys.Reopenable(fs, r)
 	err := find(ctx, r, opt, func(snapshot io.Reader, size int64) (err error) {
-		if plain != nil && isSnapshot(plain) {
+		if plain != nil && isSnapshot(plain) && etcdsnap.CanMap(plain) {
 			f.path = plain.Name()
 		} else {
 			if f.temp, err = fsys.NewTempFile(fs, opt.TempDir, size); err != nil {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"testing/iotest"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/kv/etcdsnap"
@@ -112,6 +114,54 @@ func TestStreamsAndFilesGiveTheSameResult(t *testing.T) {
 	}
 }
 
+// A container's root directory is often read-only. The files have deletions, compacted history and large values.
+func TestDescribeNeedsNoWritableDirectory(t *testing.T) {
+	s, _, _ := sample(t, 100)
+	opt := Options{TempDir: filepath.Join(t.TempDir(), "missing")}
+	random := rand.New(rand.NewPCG(1, 2))
+	for index := uint64(100); index < 400; index++ {
+		key := fmt.Append(nil, "key", random.IntN(sampleKeys))
+		var request proto.Message = &pb.PutRequest{Key: key, Value: bytes.Repeat(key, 1<<random.IntN(14))}
+		revision, _ := s.Revision()
+		switch {
+		case index%20 == 0:
+			request = &pb.CompactionRequest{Revision: revision - random.Int64N(5)}
+		case random.IntN(3) == 0:
+			request = &pb.DeleteRangeRequest{Key: key}
+		}
+		cmd, err := kv.Encode(request)
+		must(t, err)
+		_, err = s.Apply(index, []statemachine.Entry{{Index: index, Command: cmd}})
+		must(t, err)
+		if index%20 != 0 {
+			continue
+		}
+		hash, err := s.HashKV(t.Context(), 0)
+		must(t, err)
+		all, err := s.Range(t.Context(), &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, CountOnly: true})
+		must(t, err)
+		for _, format := range []Format{Etcd, Native, NativeWithCompacted} {
+			var saved bytes.Buffer
+			must(t, Save(t.Context(), &saved, s, SaveOptions{Format: format}))
+			info, err := Describe(t.Context(), fileAt(t, 0, saved.Bytes()), opt)
+			if err != nil || info.Hash != hash || info.Keys != all.Count {
+				t.Fatalf("format %q: Describe returned %+v, %v; want %d keys and the hash %+v", format, info, err, all.Count, hash)
+			}
+		}
+	}
+}
+
+// zstd copies bbolt's magic number unchanged, and for some data to the offset that it has in a plain file.
+func TestCompressedFileIsNotTakenForAPlainOne(t *testing.T) {
+	_, saved, _ := sample(t, 100)
+	skippableFrame := slices.Concat([]byte("\x50\x2a\x4d\x18\x0c\x00\x00\x00"), saved[8:20])
+	file := bytes.NewBuffer(skippableFrame)
+	must(t, packingOf("a.zst").write(file, contentOf(bytes.NewReader(saved)), int64(len(saved))))
+	if info, err := Describe(t.Context(), fileAt(t, 0, file.Bytes()), Options{}); err != nil || info.Keys != sampleKeys {
+		t.Errorf("Describe returned %+v, %v", info, err)
+	}
+}
+
 func TestVerifyNamesTheCause(t *testing.T) {
 	_, saved, old := sample(t, 100)
 	db := saved[:len(saved)-ChecksumLen]
@@ -178,8 +228,12 @@ func TestContextStopsEachStep(t *testing.T) {
 			return Verify(ctx, io.TeeReader(bytes.NewReader(saved), cancel))
 		},
 		"Describe": func(ctx context.Context, cancel cancelOnWrite) error {
-			_, err := Describe(ctx, bytes.NewReader(saved), Options{TempDir: temp, Progress: func(int) { cancel() }})
+			_, err := Describe(ctx, bytes.NewReader(saved), Options{TempDir: temp, Verified: func(int64) { cancel() }})
 			return err
+		},
+		"WithStore": func(ctx context.Context, cancel cancelOnWrite) error {
+			opt := Options{TempDir: temp, Progress: func(int) { cancel() }}
+			return WithStore(ctx, bytes.NewReader(saved), opt, func(*kv.Store, Note) error { return nil })
 		},
 		"Open": func(ctx context.Context, cancel cancelOnWrite) error {
 			_, err := Open(ctx, io.TeeReader(bytes.NewReader(saved), cancel), Options{TempDir: temp})
