@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 
 	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // logBytesWithoutData applies to members without data, such as witnesses. It is both their log file size and the
@@ -22,7 +23,7 @@ func (c *Config) logLimit() int64 {
 		_, total, _ = c.Node.DiskSpace()
 	}
 	for dir := c.DataDir; c.Node.DiskSpace == nil; dir = filepath.Dir(dir) { // the directory may not exist yet
-		if u, err := c.FS.Usage(dir); err == nil || dir == filepath.Dir(dir) {
+		if u, err := c.FS.Usage(dir); !fsys.IsMissing(err) || dir == filepath.Dir(dir) {
 			total = int64(min(u.Total, math.MaxInt64))
 			break
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/musterhq/muster/internal/descriptors"
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // openPebble opens a database that keeps about the given number of tables open. Pebble's own option for
@@ -76,6 +77,4 @@ func (fs patientFS) List(dir string) ([]string, error) {
 }
 
 // RemoveAll implements vfs.FS.
-func (fs patientFS) RemoveAll(name string) error {
-	return descriptors.Retry(func() error { return fs.FS.RemoveAll(name) })
-}
+func (patientFS) RemoveAll(name string) error { return fsys.OS.RemoveAll(name) }

@@ -187,7 +187,7 @@ func (d *Dir) load(opt Options) error {
 			return fmt.Errorf("create a subdirectory in the data directory: %w", err)
 		}
 	}
-	return fsys.SyncDir(d.fs, d.path)
+	return fsys.MustSyncDir(d.fs, d.path)
 }
 
 // Identity returns the identity of the node that owns the directory. It does not change while the Dir is open.

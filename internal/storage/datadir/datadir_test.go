@@ -13,9 +13,11 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
@@ -61,6 +63,24 @@ func TestIdentityStaysEpochGrows(t *testing.T) {
 
 // Each boot has a word of its own, those of some boots before it with it; a
 // copy goes its own way.
+func TestFileSystemThatCannotSyncDirectoriesIsRefused(t *testing.T) {
+	fs := crashfs.New()
+	fs.SetHook(func(op crashfs.Op) error {
+		if op.Kind == crashfs.Sync && strings.HasPrefix(path, op.Name) {
+			return syscall.EINVAL
+		}
+		return nil
+	})
+	for range 2 {
+		if _, err := Open(path, Options{FS: fs}); !errors.Is(err, fsys.ErrNoDirSync) {
+			t.Fatalf("Open returned %v", err)
+		}
+	}
+	if err := fsys.WriteFile(fs, path+"/saved", func(fsys.File) error { return nil }); err != nil {
+		t.Errorf("other files can't be saved there: %v", err)
+	}
+}
+
 func TestBoots(t *testing.T) {
 	fs := crashfs.New()
 	var was []string

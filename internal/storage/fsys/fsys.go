@@ -43,7 +43,8 @@ type FS interface {
 	// Lock creates a file and locks it until the returned value is closed or the process
 	// ends. The error is [ErrLocked] if it is locked already.
 	Lock(name string) (io.Closer, error)
-	// Usage returns the size and the free space of the disk that a path is on.
+	// Usage returns the size and the free space of the disk that a path is on. It fails if the file system
+	// reports no size.
 	Usage(name string) (Usage, error)
 }
 

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/musterhq/muster/internal/descriptors"
 )
@@ -46,8 +47,16 @@ func (osFS) OpenDir(name string) (File, error) { return openDir(name) }
 
 func (osFS) Remove(name string) error { return os.Remove(name) }
 
+// RemoveAll implements [FS]. NFS and FUSE only rename a file that is open, and FUSE learns a little later that a file was
+// closed. So RemoveAll tries again for about a second if a directory is not empty.
 func (osFS) RemoveAll(name string) error {
-	return descriptors.Retry(func() error { return os.RemoveAll(name) })
+	for pause := time.Millisecond; ; pause *= 2 {
+		err := descriptors.Retry(func() error { return os.RemoveAll(name) })
+		if !errors.Is(err, syscall.ENOTEMPTY) || pause > time.Second/2 {
+			return err
+		}
+		time.Sleep(pause)
+	}
 }
 
 func (osFS) Rename(oldname, newname string) error         { return os.Rename(oldname, newname) }

@@ -34,6 +34,9 @@ func (osFS) Usage(name string) (Usage, error) {
 		if errors.Is(err, unix.EINTR) {
 			continue
 		}
+		if err == nil && s.Blocks == 0 { // as on many FUSE file systems, which aren't full
+			err = errors.ErrUnsupported
+		}
 		if err != nil {
 			return Usage{}, &os.PathError{Op: "statfs", Path: name, Err: err}
 		}
@@ -45,10 +48,14 @@ func usageOf(s *unix.Statfs_t) Usage {
 	// On FreeBSD, Bavail is negative while root uses the reserved blocks.
 	free := uint64(max(int64(s.Bavail), 0))
 	//nolint:unconvert // the fields are signed on some systems
-	return Usage{
+	u := Usage{
 		Free: free * blockSize(s), Total: uint64(s.Blocks) * blockSize(s),
 		FreeInodes: uint64(max(s.Ffree, 0)), Inodes: uint64(s.Files),
 	}
+	if u.FreeInodes >= u.Inodes { // not even the root directory is counted, so the numbers are constants, as in VirtualBox
+		u.FreeInodes, u.Inodes = 0, 0
+	}
+	return u
 }
 
 // allocated returns the size of a file without its holes.

@@ -49,12 +49,24 @@ func IsForeign(info fs.FileInfo) bool {
 	return inodeOf(info).known && inodeOf(info).uid != os.Geteuid()
 }
 
-// CopyOwner gives f the user and the group of another file, if they are known.
-func CopyOwner(f *os.File, other fs.FileInfo) error {
-	if file := inodeOf(other); file.known {
-		return f.Chown(file.uid, file.gid)
+// CopyAccess gives f the user, the group and the permissions of another file. It changes only what differs, because
+// some file systems show the same values for all files, and refuse any change.
+func CopyAccess(f *os.File, other fs.FileInfo) error {
+	own, err := f.Stat()
+	if err != nil {
+		return err
 	}
-	return nil
+	perm := other.Mode().Perm()
+	if to := inodeOf(other).Owner; to != inodeOf(own).Owner {
+		// Chown may fail for users other than root. That is harmless if the file is world-readable.
+		if err := f.Chown(to.uid, to.gid); err != nil && perm&0o004 == 0 {
+			return err
+		}
+	}
+	if own.Mode().Perm() == perm {
+		return nil
+	}
+	return f.Chmod(perm)
 }
 
 // OwnerOf returns the user who runs the member in the data directory dir. For a directory that no member has used, it

@@ -58,14 +58,22 @@ type TempFile struct {
 
 // NewTempFile creates a temporary file in dir, if size bytes fit there.
 func NewTempFile(fs FS, dir string, size int64) (*TempFile, error) {
+	return newTempFile(fs, dir, size, true)
+}
+
+func newTempFile(fs FS, dir string, size int64, unlink bool) (*TempFile, error) {
 	f, path, err := CreateTemp(fs, dir, tempPrefix)
 	if err != nil {
 		return nil, tempError(err)
 	}
 	t := &TempFile{LargeWriter: LargeWriter{FS: fs, Dir: filepath.Dir(path), File: f}, Path: path}
-	if f, ok := f.(OSFile); ok {
+	if f, ok := f.(OSFile); ok && unlink {
 		if again := fmt.Sprint(procFD, "/", f.Fd()); isFile(fs, again, f) && fs.Remove(path) == nil {
 			t.Path, t.unlinked = again, true
+			if _, err := ReadFile(fs, again); err != nil { // shared folders find even an open file by its name
+				t.Close()
+				return newTempFile(fs, dir, size, false)
+			}
 		}
 	}
 	if err := t.Expect(size); err != nil {

@@ -306,12 +306,14 @@ func (l *Log) segmentsToMerge(chain []link) []link {
 	if len(chain) < minMerged {
 		return nil
 	}
-	disk, err := l.opt.FS.Usage(l.dir)
-	left, first := min(l.opt.SegmentBytes/64, int64(disk.Free/8)), len(chain)
+	left, first := l.opt.SegmentBytes/64, len(chain)
+	if disk, err := l.opt.FS.Usage(l.dir); err == nil {
+		left = min(left, int64(disk.Free/8))
+	}
 	for ; first > 0 && chain[first-1].seg.end.Load() <= left; first-- {
 		left -= chain[first-1].seg.end.Load()
 	}
-	if err != nil || len(chain)-first < minMerged {
+	if len(chain)-first < minMerged {
 		return nil
 	}
 	return chain[first:]

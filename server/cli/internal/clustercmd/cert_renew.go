@@ -129,11 +129,7 @@ func replaceFile(path string, content []byte) error {
 		return err
 	}
 	_, err = f.Write(content)
-	// Chown may fail for users other than root. That is harmless if the file is world-readable.
-	if chownErr := fsys.CopyOwner(f, info); info.Mode().Perm()&0o004 == 0 {
-		err = errors.Join(err, chownErr)
-	}
-	if err = errors.Join(err, f.Chmod(info.Mode().Perm()), f.Sync(), f.Close()); err == nil {
+	if err = errors.Join(err, fsys.CopyAccess(f, info), f.Sync(), f.Close()); err == nil {
 		err = os.Rename(f.Name(), path)
 	}
 	if err != nil {

@@ -123,9 +123,11 @@ func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, e
 		return out, err
 	}
 	defer lock.Close()
+	// NFS and FUSE can't delete a directory while a file in it is open.
+	removeStaging := func() error { return errors.Join(lock.Close(), fsys.OS.RemoveAll(staging)) }
 	revision, sum, err := stageDatabase(ctx, dir, staging, opt)
 	if err != nil {
-		return out, errors.Join(err, os.RemoveAll(staging))
+		return out, errors.Join(err, removeStaging())
 	}
 	c := newEtcdCluster(stored.Name, members, fmt.Sprint(revision, sum))
 	err = etcddir.Create(staging, walDir, c)
@@ -133,12 +135,13 @@ func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, e
 		err = refuse(errors.New("the node was started during the export"), "Stop it, and repeat the command.")
 	}
 	if err != nil {
-		return out, errors.Join(err, os.RemoveAll(staging))
+		return out, errors.Join(err, removeStaging())
 	}
 	movedTo, err := handOver(dir, &r, now, exportDir)
 	if err != nil {
 		return out, err
 	}
+	_ = removeStaging() // only the lock file can be left
 	return Exported{
 		Name:      stored.Name,
 		Members:   slices.Sorted(maps.Keys(members)),

@@ -83,7 +83,8 @@ func (r *memberRecord) swapMember(dir string) error {
 	if !now.hasStub() { // these are the files of an export, which belong to no node
 		r.Member, r.EtcdFiles = memberDir{}, ""
 	}
-	return cmp.Or(os.RemoveAll(in), r.save(dir))
+	_ = os.RemoveAll(in) // Export may still have its lock file open there, and then deletes the rest
+	return r.save(dir)
 }
 
 // moveMember durably moves the subdirectory "member" from one directory to another.

@@ -133,7 +133,16 @@ func (r *memberRecord) wasRemoved(dir string) bool {
 // isReplacedBy reports whether the "member" subdirectory has been replaced since r was saved, judging by its creation
 // time. Copying the whole data directory doesn't count as a replacement.
 func (r *memberRecord) isReplacedBy(now memberDir) bool {
-	return !r.copied && !r.Member.Created.Equal(now.Created)
+	return !r.copied && !isSameTime(r.Member.Created, now.Created)
+}
+
+// isSameTime reports whether a file's time is still the recorded one. A file system may report an exact time while the
+// file is cached, and later the rounded time that it has stored, such as whole even seconds on FAT.
+func isSameTime(recorded, now time.Time) bool {
+	units := []time.Duration{time.Nanosecond, 100 * time.Nanosecond, time.Microsecond, 10 * time.Millisecond, time.Second, 2 * time.Second}
+	return slices.ContainsFunc(units, func(unit time.Duration) bool {
+		return now.Truncate(unit).Equal(now) && now.Sub(recorded).Abs() < unit
+	})
 }
 
 // describes reports whether r matches the given state of the "member" subdirectory, which means that the subdirectory
@@ -202,10 +211,11 @@ func (r memberRecord) save(dir string) error {
 		if err := json.NewEncoder(w).Encode(r); err != nil {
 			return err
 		}
-		if _, ok := birthTime(tmp); ok {
-			return nil
+		if _, ok := birthTime(tmp); !ok {
+			// A file system may refuse that. The directory then looks like a copy, and only the marks identify "member".
+			_ = os.Chtimes(tmp, r.Created, r.Created)
 		}
-		return os.Chtimes(tmp, r.Created, r.Created)
+		return nil
 	})
 }
 
