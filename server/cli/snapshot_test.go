@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -208,11 +209,21 @@ func TestUnderTheNameEtcdutl(t *testing.T) {
 		addr, _ := alone(t, "n1", t.TempDir())
 		runCommand(t, nil, "put", "a", "1", "--endpoint", addr)
 		runCommand(t, nil, "snapshot", "save", file, "--endpoint", addr)
+		saved, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		db := saved[:len(saved)-32] // without the checksum, as in etcd's data directory
+		if err := errors.Join(os.WriteFile(file+".db", db, 0o600), os.WriteFile(file+".cut", db[:len(db)-4096], 0o600)); err != nil {
+			t.Fatal(err)
+		}
 		for _, tt := range []struct {
 			line, says string
 			code       cmdline.ExitCode
 		}{
 			{"snapshot status " + file, ", 2, 1, ", cmdline.ExitOK},
+			{"snapshot status " + file + ".db", ", 2, 1, ", cmdline.ExitOK},
+			{"snapshot status " + file + ".cut", "incomplete", cmdline.ExitFailed},
 			{"--write-out=table snapshot status " + file, "REVISION", cmdline.ExitOK},
 			{"-w json snapshot status " + file, `"revision":2`, cmdline.ExitOK},
 			{"--data-dir " + dir + " snapshot restore " + file, "revision", cmdline.ExitOK},

@@ -3,6 +3,7 @@ package backupcmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -58,10 +59,16 @@ doubt, the command says what it may lack.
 		}
 		defer p.ShowElapsed("reading the snapshot")()
 		var info snapshot.Info
-		err := readSnapshotFile(cmd.Context(), p, args[0], func(ctx context.Context, r io.Reader) (err error) {
+		describe := func(ctx context.Context, r io.Reader) (err error) {
 			info, err = snapshot.Describe(ctx, r, opt)
 			return err
-		})
+		}
+		err := readSnapshotFile(cmd.Context(), p, args[0], describe)
+		if etcdutl && args[0] != "-" && errors.Is(err, snapshot.ErrNoChecksum) { // etcdutl also reads member/snap/db
+			cmdline.Printf(p.Err, "warning: the file has no checksum, so only its structure is verified\n")
+			opt.SkipHashCheck = true
+			err = readSnapshotFile(cmd.Context(), p, args[0], describe)
+		}
 		switch {
 		case err != nil:
 			return err
