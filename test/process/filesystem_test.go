@@ -35,7 +35,7 @@ func TestMemberNeedsNoOptionalOperationOfItsFileSystem(t *testing.T) {
 		put(t, client, fmt.Sprint("key", i), value)
 	}
 	eventually(t, "the member has taken a snapshot", func() bool {
-		tables, _ := filepath.Glob(filepath.Join(m.Dir, "snapshot", "0*", "*", "db", "*.sst"))
+		tables, _ := filepath.Glob(filepath.Join(m.Dir, "snapshot", "image-*", "*", "db", "*.sst"))
 		return len(tables) > 0
 	})
 	m.Kill()
