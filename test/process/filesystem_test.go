@@ -1,10 +1,10 @@
 package process
 
 import (
+	"crypto/rand"
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 )
 
@@ -30,7 +30,9 @@ func TestMemberNeedsNoOptionalOperationOfItsFileSystem(t *testing.T) {
 		ready(t, m)
 	}
 	start()
-	client, value := dial(t, m), strings.Repeat("v", 1<<20)
+	random := make([]byte, 1<<20) // commands are compressed
+	rand.Read(random)
+	client, value := dial(t, m), string(random)
 	for i := range 70 { // more than the log holds between two snapshots
 		put(t, client, fmt.Sprint("key", i), value)
 	}
