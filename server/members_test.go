@@ -31,7 +31,7 @@ func TestAnnouncedIDs(t *testing.T) {
 				t.Errorf("%s: %s, want %s", path, body, want)
 			}
 		}
-		if why := maintenance.WhyAlarm(r.node.Status(), []*pb.AlarmMember{{MemberID: 0xa2, Alarm: pb.AlarmType_CORRUPT}}); len(why) != 1 || why[0].Peer != 2 || !strings.Contains(why[0].Text, "b holds other data") {
+		if why := maintenance.WhyAlarm(r.node.Status(), []*pb.AlarmMember{{MemberID: 0xa2, Alarm: pb.AlarmType_CORRUPT}}, nil); len(why) != 1 || why[0].Peer != 2 || !strings.Contains(why[0].Text, "b holds other data") {
 			t.Errorf("its alarm: %v", why)
 		}
 		slices.Sort(r.node.calls)

@@ -183,6 +183,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 		cb.reserve, options.Reserve = space.NewReserve(store)
 	}
 	options.OpenClientAddrs, options.OpenClientsWanted = cfg.openClientAddrs(clients)
+	options.CommonSettings = cfg.commonSettings(auth.JWT)
 	if cfg.Tracing.Enabled {
 		options.Timeline = new(timeline.Timeline)
 	}

@@ -28,7 +28,7 @@ func (s *Server) listServices(leases *lessor.Keeper, storeQuota *space.StoreQuot
 		s.reserve.Service(),
 		maintenance.CompactionService(m, cfg.AutoCompaction.Period, cfg.AutoCompaction.Revisions, cfg.AutoCompaction.Initial),
 		maintenance.HashService(m, !cfg.NoDataComparison, maintenance.HashSchedule(cfg.CorruptCheck)),
-		maintenance.AlarmService(m, s.outages.Record),
+		maintenance.AlarmService(m, s.outages.Record, func() maintenance.Shortage { return space.Shortage(storeQuota, s.reserve) }),
 		s.outages.Service(),
 		space.PrefixService(m),
 		{Run: s.largest.Run},

@@ -29,9 +29,9 @@ type obstacle struct {
 	// local is set if the condition makes requests fail on this member, but may not affect the others. Clients are then
 	// redirected to another member, if one can serve them.
 	local bool
-	// unexplained is set if nothing else in the output of `muster why` describes this condition. servingService then
-	// adds an entry for it.
-	unexplained bool
+	// reason is set if nothing else in the output of `muster why` describes this condition. servingService then adds
+	// an entry for it.
+	reason func(error) event.Reason
 }
 
 // These are the names of the health checks that fail while a member can't serve. An alarm's check has the alarm's name.
@@ -65,7 +65,7 @@ func (s *Server) obstacles() obstacles {
 	// until the next periodic check.
 	if s.redirect.sendsAway() && all.first(isLocal) == nil {
 		err := errors.New("it has just recovered, and still sends its clients to the other members")
-		all = append(all, obstacle{check: checkLinearizable, err: err, unexplained: true})
+		all = append(all, obstacle{check: checkLinearizable, err: err, reason: diagnose.NotServingRecovered})
 	}
 	return all
 }
@@ -125,42 +125,50 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 		add(obstacle{check: checkLinearizable, err: because("RAFT NO LEADER")}) // as in etcd
 	case st.Committed > 0 && st.Committed == s.redirect.stuckAt.Load(): // reads work, because they need no disk
 		err := errors.New("new entries of the log are not being committed, because no quorum of voters has written them")
-		add(obstacle{check: checkLinearizable, err: err, unexplained: true})
+		add(obstacle{check: checkLinearizable, err: err, reason: diagnose.NotServingNoCommits})
 	case !s.isCaughtUp() && st.Applied < st.Committed && !s.store.JumpDue(): // the jump, below, is the lasting cause
 		err := fmt.Errorf("it has just started, and has applied the log up to index %d of %d", st.Applied, st.Committed)
-		add(obstacle{check: checkLinearizable, err: err, unexplained: true})
+		add(obstacle{check: checkLinearizable, err: err, reason: diagnose.NotServing})
 	}
 	if s.store.JumpDue() && !st.ClusterID.IsZero() {
 		err := errors.New("the cluster was restored, and its leader has not committed the jump of the revision yet")
 		add(obstacle{check: checkSerializable, err: err})
-		add(obstacle{check: checkLinearizable, err: err, unexplained: st.Leader != 0})
+		add(obstacle{check: checkLinearizable, err: err, reason: notServingIf(st.Leader != 0)})
 	}
 	if due := s.redirect.due.Load(); st.Applied < due {
 		err := fmt.Errorf("it has applied the log up to index %d, and another member had applied index %d more than %s ago",
 			st.Applied, due, units.Span(s.api.MaxLag().Milliseconds()))
-		add(obstacle{check: checkLinearizable, err: err, local: true, unexplained: true})
+		add(obstacle{check: checkLinearizable, err: err, local: true, reason: diagnose.NotServing})
 	}
 
 	// A member that replaces a voter is not ready until it votes. If it looked healthy earlier, an operator would
 	// stop the next member, and the cluster would lose its quorum.
 	if self.DueToVote || st.Joint && self.Replaces != 0 {
-		add(obstacle{check: checkVote, err: errors.New("this member replaces a voter, and doesn't vote yet"), unexplained: true})
+		add(obstacle{check: checkVote, err: errors.New("this member replaces a voter, and doesn't vote yet"), reason: diagnose.NotServing})
 	}
 	// A member that has missed writes is not ready either, because it can't take over from the leader.
 	if st.Degraded.Lacks(st.Self.ID) {
 		err := errors.New("this member lacks the latest writes, and the cluster needs its copy")
-		add(obstacle{check: checkVote, err: err, unexplained: true})
+		add(obstacle{check: checkVote, err: err, reason: diagnose.NotServing})
 	}
 	if st.Degraded != nil && st.Degraded.Refused {
 		add(obstacle{check: checkCopies, err: muster.ErrTooFewCopies})
 	}
 	switch {
 	case s.leaving.Load():
-		add(obstacle{check: checkStopping, err: errors.New("the server is stopping"), unexplained: s.node.Err() == nil})
+		add(obstacle{check: checkStopping, err: errors.New("the server is stopping"), reason: notServingIf(s.node.Err() == nil)})
 	case st.State == "stopped": // for example because its data is damaged; closing the store may take long
 		add(obstacle{check: checkStopping, err: because("the member has stopped")})
 	}
 	return out
+}
+
+// notServingIf returns the general reason for an obstacle that is unexplained, and nil for any other.
+func notServingIf(unexplained bool) func(error) event.Reason {
+	if unexplained {
+		return diagnose.NotServing
+	}
+	return nil
 }
 
 // apiMember implements etcdapi.Member. It is a type of its own so that its methods are not part of the public API.
@@ -242,21 +250,30 @@ func (s *Server) keepConnections(ctx context.Context) {
 	}
 }
 
+// whyNotServing explains why this member sends its clients away, or else describes the first obstacle that no other
+// reason describes.
+func (s *Server) whyNotServing() []event.Reason {
+	all := s.obstacles()
+	if i := slices.IndexFunc(all, isLocal); i >= 0 && s.redirect.sendsAway() && !s.node.Glance().ClusterID.IsZero() {
+		reason := all[i].reason
+		if reason == nil {
+			reason = diagnose.NotServingExplained
+		}
+		return []event.Reason{reason(fmt.Errorf("it sends them to the other members, because %w", all[i].err))}
+	}
+	for _, o := range all {
+		if o.reason != nil {
+			return []event.Reason{o.reason(o.err)}
+		}
+	}
+	return nil
+}
+
 // servingService returns the service that reports why this member can't serve.
 func (s *Server) servingService() service.Service {
 	return service.Service{
 		Run: s.keepConnections,
-		Why: func() (reasons []event.Reason) {
-			all := s.obstacles()
-			err := all.first(func(o obstacle) bool { return o.unexplained })
-			if cause := all.first(isLocal); cause != nil && s.redirect.sendsAway() && !s.node.Glance().ClusterID.IsZero() {
-				err = fmt.Errorf("it sends them to the other members, because %w", cause)
-			}
-			if err != nil {
-				reasons = append(reasons, diagnose.NotServing(err))
-			}
-			return reasons
-		},
+		Why: s.whyNotServing,
 		Gauges: func(gauge service.Gauge) {
 			serving := 0.0
 			if s.isServing() {

@@ -38,10 +38,14 @@ func Reconcile(status *cluster.Status, own []event.Reason, survey *event.Survey)
 // adviseDisk corrects the advice about a member that appears down only because it can't write to its disk. Reports that
 // call the member absent are changed to advise fixing the disk first.
 func adviseDisk(member event.MemberReport, reports []event.MemberReport) {
+	advice, codes := diskFirst(member.Name), absenceCodes
+	if slices.ContainsFunc(member.Reasons, IsDiskFull) { // the leader can't tell it from a disk that hangs
+		advice, codes = diskFullFirst(member.Name), append([]string{reasoncode.VoterStalled}, codes...)
+	}
 	for _, w := range reports {
 		for i, r := range w.Reasons {
-			if r.Peer == member.ID && r.Code != reasoncode.PeerUnreachable && slices.Contains(absenceCodes, r.Code) {
-				w.Reasons[i].WayOut = string(diskFirst(member.Name))
+			if r.Peer == member.ID && r.Code != reasoncode.PeerUnreachable && slices.Contains(codes, r.Code) {
+				w.Reasons[i].WayOut = string(advice)
 			}
 		}
 	}
@@ -59,7 +63,7 @@ func Contacts(report *reach.Report) (peers []cluster.NodeID) {
 	for _, l := range report.Links {
 		// Count a one-way connection only if it has lasted a while. Just after a peer has stopped, one direction may
 		// still seem to work.
-		if l.Connected && l.Hears() || (l.Connected || l.Hears()) && l.For >= reportDelay {
+		if l.Connected && l.Hears() || (l.Reaches() || l.Hears()) && l.For >= reportDelay {
 			peers = append(peers, l.Peer)
 		}
 	}

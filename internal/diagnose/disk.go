@@ -19,6 +19,8 @@ func whyStalled(s *State) (out []event.Reason) {
 	}
 	add := func(r Reason) { out = append(out, About(s.Status.Self.ID, "", r)) }
 	switch {
+	case s.DiskStalled > 0 && s.DiskWasFull:
+		add(DiskWasFull())
 	case s.DiskStalled > 0 && len(s.Membership.Voters()) > 1:
 		add(DiskStalledCluster(s.DiskStalled))
 	case s.DiskStalled > 0:

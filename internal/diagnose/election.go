@@ -67,12 +67,14 @@ func countVoters(s *State) (voters, up, refused int, missing []string) {
 		}
 		voters++
 		l, ok := s.Reach.Link(m.ID)
-		if m.ID == s.Status.Self.ID || ok && l.Connected {
+		if m.ID == s.Status.Self.ID || ok && l.Reaches() {
 			up++
 			continue
 		}
 		why := "not connected yet"
 		switch {
+		case l.Connected:
+			why, l.For = "no response", l.Silence()
 		case l.Refused:
 			why = "refused, see below"
 			refused++
@@ -227,7 +229,13 @@ func whyLeaderNotHeard(s *State, seen map[cluster.NodeID]*reach.Report) []event.
 	var leader cluster.NodeID
 	term := uint64(0)
 	for _, r := range seen {
-		if r.Leader != 0 && r.Election.Term >= term {
+		// A member may still name a leader that has stopped or stepped down.
+		l, _ := r.Link(r.Leader)
+		leads := l.Hears()
+		if own := seen[r.Leader]; own != nil {
+			leads = own.Leader == r.Leader
+		}
+		if leads && r.Election.Term >= term {
 			leader, term = r.Leader, r.Election.Term
 		}
 	}

@@ -35,6 +35,7 @@ var sections = map[string]string{
 	"table_copies.go":       "Too few copies",
 	"table_network.go":      "No leader, and connections between members",
 	"table_restore.go":      "Restored nodes and different histories",
+	"table_settings.go":     "Settings that differ",
 	"table_alarms.go":       "Alarms",
 	"table_descriptors.go":  "File descriptors",
 	"table_requests.go":     "Requests that wait",
@@ -57,6 +58,8 @@ var sections = map[string]string{
 // the code's first message. List a code here if that message describes a rare situation, or if its advice could lose
 // data in the code's other situations.
 var usualCases = map[string][]string{
+	reasoncode.AlarmNoSpace:        {"AlarmNoSpaceQuota", "AlarmNoSpaceDisk", "AlarmNoSpaceOver"},
+	"disk_reserve":                 {"DiskReserve", "DiskReserveSpared"},
 	reasoncode.AlarmCorrupt:        {"AlarmCorrupt", "AlarmCorruptNeeded", "AlarmCorruptLast"},
 	reasoncode.BackupFailing:       {"BackupFailing"},
 	reasoncode.BackupOverdue:       {"BackupFullOverdue", "BackupChangesOverdue"},
@@ -67,7 +70,7 @@ var usualCases = map[string][]string{
 	reasoncode.RolledBack:          {"RolledBack", "RolledBackStopped"},
 	reasoncode.StoreFilled:         {"StoreFilled", "StoreFilledByHistory"},
 	"member_needed":                {"NeededForQuorum", "NeededForCopies", "NeededForData"},
-	"voter_stalled":                {"VoterStalledSlow"},
+	reasoncode.VoterStalled:        {"VoterStalledSlow"},
 	reasoncode.WouldLoseQuorum:     {"WouldLoseQuorum", "WouldLoseQuorumRemove"},
 }
 
@@ -224,7 +227,7 @@ func TestMessagesAreFilledIn(t *testing.T) {
 			Reason{
 				Code:   "peer_unreachable",
 				Text:   "n3 at c can't be reached by n1 and n2 for 1m30s: timeout",
-				WayOut: "start it if it is down; otherwise repair the network to it",
+				WayOut: "start it if it is down, or resume it if it is frozen; otherwise repair the network to it",
 			},
 		},
 		{ // a placeholder that appears twice, and a number with a noun

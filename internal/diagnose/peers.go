@@ -53,7 +53,7 @@ func linkProblem(s *State, p Peer) Reason {
 	name := s.name(p.Peer)
 	node := name + " at " + p.Addr
 	switch {
-	case p.Connected && !p.Hears() && p.For >= reportDelay && p.Silence() >= reportDelay:
+	case p.Reaches() && !p.Hears() && p.For >= reportDelay:
 		return OneWayLinkSilent(node, millis(min(p.For, p.Silence())), name, s.Status.Self.PeerAddr)
 	case p.Connected, p.Refusal == nil && p.Err == "":
 		return Reason{}

@@ -11,7 +11,7 @@ import (
 
 // Survey compares this member's state with the reports of the other members, and explains
 // the problems that no member can see alone: broken connections, members that don't hear
-// the leader, and split votes. A report is nil if its member has not responded.
+// the leader, split votes, and settings that differ. A report is nil if its member has not responded.
 func Survey(s *State, reports []*reach.Report) []event.Reason {
 	if Halted(s.Core) {
 		return nil
@@ -29,7 +29,7 @@ func Survey(s *State, reports []*reach.Report) []event.Reason {
 		votes, term := votesOf(seen)
 		out = append(out, splitReason(votes, term, len(s.Membership.Voters()), s.name)...)
 	}
-	return out
+	return append(out, whySettingsDiffer(s, seen)...)
 }
 
 const unknownCause = "the cause is not known"
@@ -37,6 +37,7 @@ const unknownCause = "the cause is not known"
 // direction says whether the messages of one member arrive at another.
 type direction struct {
 	known, works bool   // works is valid if known is true
+	undecided    bool   // the connection is open, but the receiver may have frozen a moment ago
 	millis       int64  // how long the messages have not arrived
 	err          string // error of the sender
 }
@@ -48,16 +49,16 @@ func directionFrom(from, to cluster.NodeID, seen map[cluster.NodeID]*reach.Repor
 	var w direction
 	if r := seen[from]; r != nil {
 		if l, ok := r.Link(to); ok {
-			w = direction{known: true, works: l.Connected, millis: l.For, err: l.Err}
+			w = direction{known: true, works: l.Connected, undecided: l.Connected && !l.Reaches(), millis: l.For, err: l.Err}
 		}
 	}
 	if r := seen[to]; r != nil {
 		if l, ok := r.Link(from); ok {
 			silence := l.Silence()
-			if w.known && !w.works {
-				silence = min(silence, w.millis) // the sender may have been started just now
+			if w.known {
+				silence = min(silence, w.millis) // the sender may have started or connected just now
 			}
-			w.known, w.works, w.millis = true, l.Hears(), silence
+			w.known, w.works, w.undecided, w.millis = true, l.Hears(), false, silence
 		}
 	}
 	return w
@@ -108,8 +109,8 @@ func whyLinks(s *State, seen map[cluster.NodeID]*reach.Report) []event.Reason {
 				reported[gone.ID] = true
 				out = append(out, whyUnreachable(gone, pairs))
 			}
-		case running[p.a.ID] && running[p.b.ID]:
-			since, err := millis(min(p.toB.millis, p.toA.millis)), cmp.Or(p.toB.err, p.toA.err, unknownCause)
+		case running[p.a.ID] && running[p.b.ID] && p.toB.err+p.toA.err != "": // without an error, one may just have resumed
+			since, err := millis(min(p.toB.millis, p.toA.millis)), cmp.Or(p.toB.err, p.toA.err)
 			out = append(out, About(p.a.ID, p.a.PeerAddr, LinkDown(p.a.Name, p.b.Name, since, err, p.a.PeerAddr, p.b.PeerAddr)))
 		}
 	}
@@ -138,9 +139,11 @@ func (p pair) oneWay() bool {
 	return p.toB.known && p.toA.known && p.toB.works != p.toA.works
 }
 
-// isNew reports whether the problem began less than reportDelay ago.
+// isNew reports whether the problem is too recent to tell what it is.
 func (p pair) isNew() bool {
 	switch {
+	case p.toB.undecided || p.toA.undecided:
+		return true
 	case p.toB.works || !p.toB.known:
 		return p.toA.millis < reportDelay
 	case p.toA.works || !p.toA.known:

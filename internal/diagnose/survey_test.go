@@ -102,3 +102,26 @@ func TestRefusedLinksNotTold(t *testing.T) {
 		t.Errorf("told: %v", got)
 	}
 }
+
+// A member of release 0.6.0 reports no settings, and one of a later release may report more.
+func TestOnlyReportedSettingsAreCompared(t *testing.T) {
+	s, seen := seenBy("abc")
+	seen[1].Settings = map[string]string{"--max-txn-ops": "128", "--later": "1"}
+	seen[2].Settings = map[string]string{"--max-txn-ops": "128"}
+	if got := whySettingsDiffer(s, seen); len(got) > 0 {
+		t.Errorf("got %v, want no reason", got)
+	}
+	seen[2].Settings["--later"] = "2"
+	if got := whySettingsDiffer(s, seen); len(got) != 1 || got[0].Text != "the members differ in --later: 1 on a; 2 on b" {
+		t.Errorf("got %v", got)
+	}
+}
+
+// A learner holds no elections, so it may name a leader that has stopped.
+func TestStoppedLeaderIsNotSaidToLead(t *testing.T) {
+	s, seen := seenBy("ab", "a-b", "b-a")
+	seen[1].Election.Leaderless, seen[2].Leader = 60_000, 3
+	if got := whyLeaderNotHeard(s, seen); len(got) > 0 {
+		t.Errorf("got %v, want no reason", got)
+	}
+}

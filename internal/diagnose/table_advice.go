@@ -10,11 +10,12 @@ import (
 
 // Advice for operators that is inserted into a diagnostic message, or replaces the fix that the message suggests.
 var (
-	diskFirst   = advice[func(name string) Advice]("{name} is running, but can't write: follow the advice for its disk")
-	leaderFirst = Advice("nothing can be done about this without a leader: follow the advice for the missing leader first")
+	diskFirst     = advice[func(name string) Advice]("{name} is running, but can't write: follow the advice for its disk")
+	diskFullFirst = advice[func(name string) Advice]("{name} is running, but its disk is full: free some space there")
+	leaderFirst   = Advice("nothing can be done about this without a leader: follow the advice for the missing leader first")
 
-	StartAgain   = Advice("start it again")
-	RepairDisk   = advice[func(name string) Advice]("repair the disk of {name}")
+	StartAgain   = Advice("start it again if it is down")
+	RepairDisk   = advice[func(name string) Advice]("repair the disk of {name}, or free some space if it is full")
 	WitnessWaits = advice[func() Advice]("start the members with data or repair the network, and run `muster why` on one of " +
 		"them. If all their data is lost, restore a backup, and start this witness with an empty data directory")
 	RepairStuck = advice[func(name string) Advice](
@@ -28,7 +29,7 @@ var (
 			"or make the cluster smaller with `muster policy set target-voters={voters}`")
 
 	StartVoters  = advice[func(down []string) Advice]("start the voters that are down, or repair the connections to them: {down}")
-	RepairVoters = advice[func(down []string) Advice]("repair the stalled disks of {down}")
+	RepairVoters = advice[func(down []string) Advice]("repair the disks of {down}, or free some space if they are full")
 	AwaitVoters  = advice[func(down []string) Advice]("wait until the members with new disks take the places of {down}")
 
 	Abandon = advice[func(goneNames string, accepted []string) Advice](

@@ -7,16 +7,27 @@ import (
 
 // Diagnostic messages about the alarms of the etcd API.
 var (
-	AlarmNoSpace = reason[func(member string) Reason](reasoncode.AlarmNoSpace,
-		"no member takes puts: {member} has reached its quota, or its disk is short of space (alarm NOSPACE)",
-		"compact the history, or delete keys and compact; or, if {member} reports disk_reserve, free some space on its disk; "+
-			"or, if the store has a quota and has reached it, restart the members one at a time with a larger {--quota-backend-bytes}; "+
-			"then run `muster alarm disarm`")
-	AlarmNoSpaceGone = reason[func(member string) Reason](reasoncode.AlarmNoSpace,
-		"no member takes puts: the alarm NOSPACE was raised for {member}, which is not in this cluster; "+
-			"it was removed, or the alarm was restored from a snapshot",
+	AlarmNoSpaceQuota = reason[func(members []string) Reason](reasoncode.AlarmNoSpace,
+		"no member takes puts: the store has reached its quota on {members} (alarm NOSPACE)",
+		"compact the history, or delete keys and compact; or restart the members one at a time with a larger "+
+			"{--quota-backend-bytes}; then run `muster alarm disarm`")
+	AlarmNoSpaceDisk = reason[func(members []string) Reason](reasoncode.AlarmNoSpace,
+		"no member takes puts: disk space is short on {members} (alarm NOSPACE)",
+		"free some space there, outside the data directory; or, if the store fills the disk, compact the history, or delete keys "+
+			"and compact. The alarm then ends by itself")
+	AlarmNoSpaceOver = reason[func(members []string) Reason](reasoncode.AlarmNoSpace,
+		"no member takes puts: the alarm NOSPACE is still raised for {members}, where neither the quota nor the disk refuses puts now",
+		"run `muster alarm disarm`; if the alarm returns, the store is close to its quota: compact the history, or delete keys "+
+			"and compact, or restart the members one at a time with a larger {--quota-backend-bytes}")
+	AlarmNoSpace = reason[func(members []string) Reason](reasoncode.AlarmNoSpace,
+		"no member takes puts: the alarm NOSPACE is raised for {members}; whether for the quota or the disk is not known here",
+		"start each of them that is down, and run `muster why` there; when there is room, run `muster alarm disarm`")
+	AlarmNoSpaceGone = reason[func(members []string) Reason](reasoncode.AlarmNoSpace,
+		"no member takes puts: the alarm NOSPACE was raised for {members}, which this cluster doesn't have; "+
+			"an alarm outlasts the removal of its member, and a restore from a snapshot",
 		"run `muster alarm disarm`; a member that is short of space raises the alarm again")
-	AlarmNoSpaceCorrupt = reason[func(member string) Reason](reasoncode.AlarmNoSpace, "",
+	AlarmNoSpaceCorrupt = reason[func(members []string) Reason](reasoncode.AlarmNoSpace,
+		"no member takes puts: the alarm NOSPACE is raised for {members}",
 		"follow the advice for the alarm CORRUPT first: that alarm refuses deletes, and `muster alarm disarm` clears both alarms")
 	AlarmCorrupt = reason[func(member string) Reason](reasoncode.AlarmCorrupt,
 		"no member takes writes: {member} holds other data than the others (alarm CORRUPT)",

@@ -31,6 +31,9 @@ var (
 	DiskStalledCluster = reason[func(time time.Duration) Reason](reasoncode.DiskStalled,
 		"the disk of this node has been stalled for {time}: writes to the log don't finish, or take too long; "+
 			"until it works again, this node leads only if no other voter can", "")
+	DiskWasFull = reason[func() Reason](reasoncode.DiskStalled,
+		"the disk of this node was full a moment ago, so writes to the log took too long",
+		"wait a few seconds, until the writes have been quick for long enough")
 	DiskLow = reason[func(free, total, directory string) Reason]("disk_low",
 		"{free} of {total} are free on the disk of {directory}; when it is full, this node takes no more writes",
 		"free some space there, outside the data directory; or stop this node and move its data directory to a larger disk")
@@ -38,9 +41,11 @@ var (
 		"this member has {available} left on the disk of {directory}, including its reserve files, and keeps {reserve} "+
 			"for deletes and compactions; puts are refused unless a quorum of other voters has room",
 		"compact the history, or delete keys and compact; or free some space there, outside the data directory")
+	DiskReserveSpared = reason[func(available, directory, reserve string) Reason]("disk_reserve", "",
+		"free some space there, outside the data directory; or stop this member and move its data directory to a larger disk")
 	DiskReserveInodes = reason[func(available, directory, reserve string) Reason]("disk_reserve", "",
 		"each file takes an inode, whatever its size: delete files of other programs on that file system; "+
-			"if the data directory has most of the files, compact the history")
+			"if all members are short of inodes, and the data directory has most of the files, compact the history")
 	DiskReserveSnapshot = reason[func(name, available, reserve string) Reason]("disk_reserve",
 		"{name} has {available} left on its disk, and keeps {reserve} to start, and to take or install a snapshot; "+
 			"commands are refused unless a quorum of voters has room",

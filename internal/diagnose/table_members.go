@@ -5,6 +5,8 @@ import (
 	"github.com/musterhq/muster/internal/reasoncode"
 )
 
+const slowWrite = "wait a few seconds; if it lasts or returns, repair or replace the disk of {name}"
+
 // The reasons for which the membership does not change.
 var (
 	Standby = reason[func(member string, members, enough int) Reason]("standby",
@@ -39,7 +41,7 @@ var (
 		"{member} has responded for {active time}; it is promoted after {stability}",
 		"wait; if it stops responding again and again, check its network and its load")
 	NotStableSlow = reason[func(member, name string) Reason](reasoncode.NotStable,
-		"{member} has a slow disk: a write took too long a moment ago", "repair or replace the disk of {name}")
+		"{member} is not promoted, because a write to its log took too long a moment ago", slowWrite)
 	CatchingUp = reason[func(member string, behind, last uint64) Reason](reasoncode.CatchingUp,
 		"{member} is catching up: it lacks {behind} of {last} log entries",
 		"wait while it gets closer; otherwise give it a faster disk or network, or write less")
@@ -92,10 +94,10 @@ var (
 		reasoncode.VoterSilent,
 		"{member} is a voter and {does not respond}; {a learner replaces it or not}", "{start it again}; {or remove it}")
 	VoterStalled = reason[func(member, doesNotRespond, aLearnerReplacesItOrNot string, startItAgain, orRemoveIt Advice) Reason](
-		"voter_stalled",
+		reasoncode.VoterStalled,
 		"{member} is a voter and {does not respond}; {a learner replaces it or not}", "{start it again}; {or remove it}")
-	VoterStalledSlow = reason[func(member, name string) Reason]("voter_stalled",
-		"{member} is a voter and has a slow disk: a write took too long a moment ago", "repair or replace the disk of {name}")
+	VoterStalledSlow = reason[func(member, name string) Reason](reasoncode.VoterStalled,
+		"{member} is a voter, and a write to its log took too long a moment ago", slowWrite)
 	VoterWiped = reason[func(member, name string, otherID cluster.NodeID) Reason](reasoncode.VoterWiped,
 		"{member} is a voter and has lost its disk; the new {name} ({other ID}) takes its place when it has caught up", askThatNode)
 	NoStandby = reason[func(member, doesNotRespond string, startItAgain, orRemoveIt Advice) Reason](reasoncode.NoStandby,

@@ -12,9 +12,9 @@ var (
 		missing string, more int, clusterName string) Reason](reasoncode.NoQuorumReachable,
 		"no leader for {leaderless} (term {term}): {reached} of {voters:voter} can be reached, and {quorum} are "+
 			"needed; missing: {missing}",
-		"start {more} of the missing members again with their data directories, or repair the network to them; "+
-			"if they run at new addresses, restart this node with those in {--seeds}. Only if so many voters are "+
-			"lost for good that fewer than {quorum} are left: "+reform)
+		"start {more} of the missing members again with their data directories, resume them if they are frozen, "+
+			"or repair the network to them; if they run at new addresses, restart this node with those in {--seeds}. "+
+			"Only if so many voters are lost for good that fewer than {quorum} are left: "+reform)
 	NoQuorumReachableStandby = reason[func(leaderless time.Duration, term uint64, reached, voters, quorum int,
 		missing, clusterName string) Reason](reasoncode.NoQuorumReachable, "",
 		"start the missing members, or repair the network to them: if their region is only cut off, it goes on taking "+
@@ -32,8 +32,8 @@ var (
 			"needed; missing: {missing}",
 		"the missing members run, but connections with them are refused: fix the causes that are listed below")
 	NoLeader = reason[func(leaderless time.Duration, term uint64, reached, voters, quorum int) Reason](reasoncode.NoLeader,
-		"no leader for {leaderless} (term {term}): an election is in progress; {reached} of {voters:voter} can "+
-			"be reached, and {quorum} are needed",
+		"no leader for {leaderless} (term {term}): an election is in progress; {reached} of {voters:voter} have "+
+			"responded lately, and {quorum} are needed",
 		"wait a few election timeouts, then run `muster why` again")
 	NoLeaderStuck = reason[func(leaderless time.Duration, term uint64, reached, voters, quorum int) Reason](reasoncode.NoLeader,
 		"no leader for {leaderless} (term {term}): elections fail, although {reached} of {voters:voter} can be "+
@@ -48,7 +48,8 @@ var (
 		"the votes of term {term} are split: {counts}; {quorum} are needed",
 		"wait: the candidates try again after random times; if it happens often, raise {--election-timeout}")
 	PeerUnreachable = reason[func(node string, time time.Duration, err string) Reason](reasoncode.PeerUnreachable,
-		"{node} can't be reached for {time}: {error}", "start it if it is down; otherwise repair the network to it")
+		"{node} can't be reached for {time}: {error}",
+		"start it if it is down, or resume it if it is frozen; otherwise repair the network to it")
 	PeerUnreachableRuns = advice[func(name, member string) Advice](
 		"{name} is running: repair the network between {member} and {name}")
 	PeerUnreachableAll = reason[func(node string, others []string, time time.Duration, err string) Reason](reasoncode.PeerUnreachable,

@@ -21,7 +21,7 @@ var (
 		"a {kind} that began {ago} ago has delayed other writes and linearizable reads by {time}; it came from {client}",
 		"make the application read and change fewer keys with each request, and attach fewer keys to each lease")
 	ClientHeavy = reason[func(load, client string) Reason]("client_heavy",
-		"one host {load}, which suggests a leak or a loop; it is {client}",
+		"one host {load}, which is unusually many; it is {client}",
 		"`muster top` shows what that client does and holds; unless it needs that much, fix or restart it")
 	ClientRefused = reason[func(load, client string) Reason]("client_refused",
 		"one host {load}; it is {client}",

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
@@ -25,7 +26,8 @@ type diskMonitor struct {
 	machine storehooks.Waiter // nil if the state machine can't wait for room
 	emit    func(event.Event)
 
-	low atomic.Pointer[event.DiskSpace] // nil: there is enough free space
+	low   atomic.Pointer[event.DiskSpace] // nil: there is enough free space
+	freed stopwatch                       // started when a full disk had room again
 }
 
 // watchSpace checks the free space for the directory dir regularly until the node ends.
@@ -78,6 +80,11 @@ func (d *diskMonitor) full() error {
 	return nil
 }
 
+// wasFull reports whether the disk was full so recently that it may count as stalled for that reason alone.
+func (d *diskMonitor) wasFull() bool {
+	return d.freed.began.Load() != nil && d.freed.elapsed() <= replica.RecoveryTime(d.live.ElectionTimeout)
+}
+
 // logFull logs when writes begin to wait for space on the disk, and when they continue.
 func (d *diskMonitor) logFull() {
 	var was error
@@ -87,6 +94,10 @@ func (d *diskMonitor) logFull() {
 		case full != nil:
 			d.live.Logger.Error("the disk is full: no writes until there is room", "err", full)
 		case was != nil:
+			d.freed.start()
+			if low := d.low.Load(); low != nil {
+				d.checkSpace(low.Dir) // the last result is outdated
+			}
 			d.live.Logger.Info("there is room on the disk again: writes go on")
 		}
 		was = full

@@ -24,9 +24,9 @@ func (s *stopwatch) elapsed() time.Duration {
 	return 0
 }
 
-// errCutOff is returned for requests that this member can't complete because its disk has
-// stalled. Nothing was sent to the leader.
-var errCutOff = fmt.Errorf("%w that this member can follow: its disk has stalled", live.ErrNotLeader)
+// errCutOff is returned for requests that this member can't complete because its disk hangs or is
+// full. Nothing was sent to the leader.
+var errCutOff = fmt.Errorf("%w that this member can follow: it can't write to its disk", live.ErrNotLeader)
 
 // stallLimit returns the time after which a write counts as stalled.
 func (n *Node) stallLimit() time.Duration { return replica.StallLimit(n.live.ElectionTimeout) }

@@ -76,10 +76,11 @@ func (n *Node) state(v *member.View) *diagnose.State {
 		OtherClusters: v.OtherClusters,
 		Reach: reach.Report{
 			Self: v.Status.Self.ID, Name: v.Status.Self.Name, Leader: v.Status.Leader, State: v.Status.State,
-			Election: v.Election, Links: []reach.Link{},
+			Election: v.Election, Links: []reach.Link{}, Settings: n.cfg.CommonSettings,
 		},
 		Refusals:     n.refusals.own(now),
 		DiskFull:     n.disk.full(),
+		DiskWasFull:  n.disk.wasFull(),
 		DiskLow:      n.disk.low.Load(),
 		DiskStalled:  max(time.Duration(self.DiskStalled)*time.Millisecond, n.loopStalled()),
 		ApplyStalled: time.Duration(self.ApplyStalled) * time.Millisecond,

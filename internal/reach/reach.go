@@ -15,6 +15,10 @@ type Report struct {
 	State    string         `json:"state"`            // as in [cluster.Status]
 	Election Election       `json:"election"`
 	Links    []Link         `json:"links"` // sorted by peer
+
+	// Settings holds the member's values of the settings that should be equal on all members, by the name of muster's
+	// flag. It lacks those that have no effect on the member. Release 0.6.0 sends none.
+	Settings map[string]string `json:"settings,omitempty"`
 }
 
 // Link returns the state of the connections to a peer.
@@ -30,7 +34,7 @@ func (r *Report) Link(peer cluster.NodeID) (Link, bool) {
 // Link describes the connections between a member and one peer.
 type Link struct {
 	Peer      cluster.NodeID `json:"peer"`
-	Connected bool           `json:"connected"`         // this member's connection to the peer works, and the peer acknowledges messages
+	Connected bool           `json:"connected"`         // this member has a connection to the peer; see [Link.Reaches]
 	For       int64          `json:"for_ms"`            // time since Connected last changed
 	Heard     int64          `json:"heard_ms"`          // time since the last message on the peer's connection to this member; -1 if there was none
 	Err       string         `json:"err,omitempty"`     // why there is no connection
@@ -43,6 +47,16 @@ const heardLimit = 3000
 
 // Hears reports whether the peer's messages currently arrive.
 func (l Link) Hears() bool { return l.Heard >= 0 && l.Heard < heardLimit }
+
+// openLimit is the time after a frozen peer's last message by which its connection is closed, in milliseconds. The
+// transport waits five seconds for an acknowledgement, and the peer may have been idle for a while before it froze.
+const openLimit = 8000
+
+// Reaches reports whether the peer is known to receive this member's messages. A connection shows that only while
+// it is new, because it stays open for some seconds after the peer has frozen or was cut off.
+func (l Link) Reaches() bool {
+	return l.Connected && (l.Hears() || l.For < heardLimit || l.Silence() >= openLimit)
+}
 
 // Silence returns the time since the peer's last message, in milliseconds. If no message
 // has ever arrived, it returns how long the connection has been down.

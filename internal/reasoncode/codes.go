@@ -34,6 +34,7 @@ const (
 	WouldLoseQuorum   = "would_lose_quorum"
 	ReplacesLiving    = "replaces_living"
 	VoterSilent       = "voter_silent"
+	VoterStalled      = "voter_stalled"
 	VoterWiped        = "voter_wiped"
 	NoStandby         = "no_standby"
 	RemovalWaits      = "removal_waits"

@@ -30,9 +30,9 @@ var bySeverity = map[string]string{
 		descriptor_limit discovery_failed discovery_found_nothing disk_low held_by_pause leader_zone_empty
 		leader_zone_waits move_waits name_conflict needs_member needs_pair not_approved open_port passwords_waiting
 		paused peer_refused prefix_quota_full removed_knocks requests_queued responses_waiting rotation_pending
-		snapshot_failed snapshot_not_received snapshot_not_sent snapshot_slow spread_would_lose_quorum stopping
-		store_filled time_ahead tls_certificate_expired tls_certificate_refused tls_clock tls_expected tls_files
-		tls_not_yet_valid tls_pending tls_token tls_unknown_authority token_pending token_unknown two_voters
+		settings_differ snapshot_failed snapshot_not_received snapshot_not_sent snapshot_slow spread_would_lose_quorum
+		stopping store_filled time_ahead tls_certificate_expired tls_certificate_refused tls_clock tls_expected
+		tls_files tls_not_yet_valid tls_pending tls_token tls_unknown_authority token_pending token_unknown two_voters
 		witness_has_secrets witness_not_joined would_lose_quorum write_slow zone_has_half
 		join_open store_format_pending`, // only release 0.6.0 sends these two
 	Critical: `

@@ -59,6 +59,8 @@ type Options struct {
 	// Those for which the operator has asked are left out, and set OpenClientsWanted.
 	OpenClientAddrs   []string
 	OpenClientsWanted bool
+	// CommonSettings holds the settings that should be equal on all members; see reach.Report.Settings.
+	CommonSettings map[string]string
 
 	Server   bool               // the node is that of a server
 	Reserve  *ballast.Hooks     // adapt the reserve of disk space to the store

@@ -265,7 +265,7 @@ func (s *starting) nodeConfig() node.Config {
 	_, _ = rand.Read(nc.Nonce) // never fails: crypto/rand ends the program instead
 	nc.PeersTrusted = len(nc.Tokens) > 0 || s.PeerTLS.mutual() && !s.SharedAuthority
 	nc.AdoptClusterName = s.AdoptClusterName && s.KeepClusterName
-	nc.Reserve = s.Reserve
+	nc.Reserve, nc.CommonSettings = s.Reserve, s.CommonSettings
 	nc.Confidential, nc.PeerHTTP = s.Confidential, s.PeerHTTP
 	nc.Hold, nc.Guard, nc.Timeline = s.Hold, s.Guard, s.Timeline
 	nc.Clock, nc.Descriptors = s.Clock, s.Descriptors

@@ -91,6 +91,8 @@ var settings = []names{
 	{"--snapshot-temp-dir", "server.Config.SnapshotTempDir", variable},
 	{"--auto-compaction-mode", "the mode of server.Config.AutoCompaction", same},
 	{"--auto-compaction-retention", "the retention of server.Config.AutoCompaction", same},
+	{"--corrupt-check-time", "server.Config.CorruptCheck.Every", same},
+	{"--no-data-comparison", "server.Config.NoDataComparison", variable},
 	{"--watch-progress-notify-interval", "server.Config.WatchProgressInterval", same},
 	{"--distributed-tracing-address", "server.Config.Tracing.Address", same},
 	{"--distributed-tracing-sampling-rate", "server.Config.Tracing.SamplingRate", same},

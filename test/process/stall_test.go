@@ -60,7 +60,7 @@ func TestLeaderWhoseDiskStalls(t *testing.T) {
 	says(t, "disk_stalled", old)
 	eventually(t, "the others say so, too", func() bool {
 		out, _ := muster(t, "status", "--endpoint", other.Client)
-		return strings.Contains(out, "its disk has not responded for") && strings.Contains(leader(t, ms).why(), "has had a stalled disk")
+		return strings.Contains(out, "its disk has not responded for") && strings.Contains(leader(t, ms).why(), "has stored no log entry")
 	})
 
 	old.Signal(syscall.SIGTERM)

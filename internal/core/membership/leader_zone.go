@@ -49,7 +49,7 @@ func (v *view) leadershipBlocker(m MemberState) string {
 	case m.Wrong:
 		return "must be replaced first: its data differs"
 	case m.Stalled:
-		return "has a slow disk"
+		return "was slow to write its log a moment ago"
 	case m.ApplyStalled:
 		return "has a stalled state machine"
 	case m.ActiveTicks < v.policy.StabilityTicks:

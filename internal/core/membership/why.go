@@ -184,10 +184,7 @@ func refuse(m MemberState, r event.Reason) (Change, *event.Reason) { return Chan
 
 // absence describes why and for how long m has been inactive, as in "has not responded for 5s".
 func (v *view) absence(m MemberState) string {
-	switch {
-	case m.Stalled:
-		return "has had a stalled disk for " + v.span(m.SilentTicks)
-	case m.Stuck:
+	if m.Stalled || m.Stuck { // the leader can't tell a disk that hangs from one that is full
 		return "has stored no log entry for " + v.span(m.SilentTicks)
 	}
 	return "has not responded for " + v.span(m.SilentTicks)

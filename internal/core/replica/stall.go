@@ -41,6 +41,11 @@ func StallLimit(electionTimeout time.Duration) time.Duration {
 	return max(electionTimeout, time.Second)
 }
 
+// RecoveryTime returns the longest time for which a disk still counts as stalled once its writes are quick again.
+func RecoveryTime(electionTimeout time.Duration) time.Duration {
+	return (recoveryLimits + 1) * StallLimit(electionTimeout)
+}
+
 // All limits below are multiples of [StallLimit], except campaignDelayTimeouts.
 const (
 	// applyLimits is how long the state machine may take to apply a batch, in multiples of StallLimit. The limit is

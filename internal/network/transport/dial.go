@@ -84,7 +84,7 @@ func (t *Transport) connectWith(ctx context.Context, dial dialFunc,
 	}
 	c.Close()
 	if errors.Is(short.Err(), context.DeadlineExceeded) && ctx.Err() == nil {
-		return nil, peer, fmt.Errorf("%s: connected, but no greeting within %s: it is overloaded, or not a muster node: %w",
+		return nil, peer, fmt.Errorf("%s: connected, but no greeting within %s: it may be frozen, overloaded, or not a muster node: %w",
 			addr, t.cfg.DialTimeout, short.Err())
 	}
 	return nil, peer, t.explain(ctx, short, addr, err)

@@ -117,7 +117,7 @@ const (
 	handshakeTimeout  = 5 * time.Second  // until the dialler has sent its greeting and its request
 	writeTimeout      = 10 * time.Second // for a response or a keep-alive frame
 	keepAliveInterval = time.Second      // between two frames on an idle connection
-	idleTimeout       = 5 * time.Second  // a connection on which no byte arrives for this time is broken
+	idleTimeout       = 5 * time.Second  // a connection that is silent for this long is broken; see reach.Link.Reaches
 )
 
 // TLSFailure describes a connection that failed because of TLS.

@@ -44,7 +44,7 @@ func adviceCases() []adviceCase {
 	return slices.Concat(foundingAdvice, silentAdvice, joiningAdvice, memberAdvice, refusalAdvice, networkAdvice, connectionAdvice,
 		duplicateAdvice,
 		alarmAdvice, requestAdvice, descriptorAdvice, diskAdvice, logAdvice, doubtAdvice, witnessAdvice, recoveryAdvice,
-		copiesAdvice, witnessTokenAdvice, certificateAdvice)
+		copiesAdvice, witnessTokenAdvice, certificateAdvice, settingsAdvice)
 }
 
 // TestAdviceEndsTheWait creates each situation and takes each step. Afterwards the reason must
@@ -254,6 +254,7 @@ var followedElsewhere = map[string]string{
 	"server/internal/service/backups TestBackupsThatHaveNotResumed":    "BackupNotResumed",
 	"server/test/virtual TestWhyOnAnyMemberNamesTheFlowToRoot":         "RequestsQueued",
 	"server/test/virtual TestTopNamesEachKindOfMisbehavingClient":      "ClientHeavy ClientRefused",
+	"server TestMemberThatFallsBehindSendsItsClientsAway":              "NotServing",
 	"server TestWhyNamesASlowWrite":                                    "WriteSlow",
 	"server TestAuditLogRecovers":                                      "AuditFailing",
 	"server TestManyLoginsAllSucceed":                                  "PasswordsWaiting",
@@ -290,6 +291,7 @@ var followedElsewhere = map[string]string{
 	"test/scenario TestRequiredFeature":                                "RefusedFeature",
 	"server/cli TestMigrationAdvice":                                   "Migrating MigratingCopying MigrationAborted MigrationDiffers",
 	"server/cli/advice TestAdviceAboutTheStateMachine":                 "ApplyStalled Stopped",
+	"server/cli/advice TestFullDiskIsNotCalledStalled":                 "NotServingRecovered",
 	"server/cli/advice TestSplitVoteEndsByItself":                      "VoteSplit",
 	"server/cli/advice TestAdviceAboutWrongIDs":                        "UnknownMember AlreadyRemoved",
 	"test/process TestRestoreOnEveryMachine":                           "RestoreWaitsForSeed",

@@ -19,7 +19,7 @@ import (
 const disarm = "muster alarm disarm"
 
 var alarmAdvice = []adviceCase{
-	{"AlarmNoSpace StoreFilled", "n1", overQuota, steps{
+	{"AlarmNoSpaceQuota StoreFilled", "n1", overQuota, steps{
 		"delete keys and compact": func(w *world) {
 			w.check(w.call("n1", func(ctx context.Context, conn *grpc.ClientConn) error {
 				r, err := pb.NewKVClient(conn).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("l"), RangeEnd: []byte("m")})
@@ -47,6 +47,14 @@ var alarmAdvice = []adviceCase{
 		w.follow("n2", disarm)
 		w.check(w.put("n1", "app/key", 100_000))
 	}}},
+	{"AlarmNoSpaceOver", "n2", func(w *world) { w.found(three); w.raise(pb.AlarmType_NOSPACE, w.status("n3").Self.ID) }, steps{
+		disarm: nil,
+	}},
+	{"AlarmNoSpace", "n1", func(w *world) {
+		w.found(three)
+		w.raise(pb.AlarmType_NOSPACE, w.status("n3").Self.ID)
+		w.stop("n3")
+	}, steps{"start each of them": func(w *world) { w.start("n3"); w.follow("n1", disarm) }}},
 	{"AlarmNoSpaceGone", "n1", func(w *world) { w.found("n1"); w.raise(pb.AlarmType_NOSPACE, 7) }, steps{disarm: nil}},
 	{"PrefixQuotaFull", "n1", func(w *world) {
 		w.found("n1")

@@ -33,18 +33,37 @@ var diskAdvice = []adviceCase{
 	{"DiskStalled VoterStalled RepairDisk", "n1", logWith(diskFault{delay: time.Hour}), steps{
 		"repair the disk of n3": repairsDisks,
 	}},
+	{"diskFirst DiskStalled", "n1", func(w *world) {
+		logWith(diskFault{delay: time.Hour})(w)
+		w.run("n1", "policy set dead-after=5s")
+	}, steps{"check the storage": repairsDisks}},
+	{"DiskWasFull", "n3", func(w *world) {
+		logWith(diskFault{write: syscall.ENOSPC})(w)
+		time.Sleep(5 * time.Second)
+		repairsDisks(w)
+	}, steps{"wait": nil}},
 	{"DiskLow", "n1", func(w *world) { w.found("n1"); w.breakDisk("n1", "", diskFault{low: true}) }, steps{
 		"free some space":         repairsDisks,
 		"move its data directory": moveToOtherDisk,
 	}},
-	{"DiskReserve AlarmNoSpace", "n1", func(w *world) { w.found("n1"); w.breakDisk("n1", "", diskFault{short: true}) }, steps{
+	{"DiskReserve AlarmNoSpaceDisk", "n1", func(w *world) { w.found("n1"); w.breakDisk("n1", "", diskFault{short: true}) }, steps{
 		"free some space": func(w *world) { repairsDisks(w); time.Sleep(time.Second) },
+	}},
+	{"DiskReserveSpared", "n3", func(w *world) { w.found(three); w.breakDisk("n3", "", diskFault{short: true}) }, steps{
+		"free some space":         func(w *world) { repairsDisks(w); time.Sleep(time.Second) },
+		"move its data directory": moveToOtherDisk,
 	}},
 	{"DiskReserveInodes", "n1", func(w *world) { w.found("n1"); w.breakDisk("n1", "", diskFault{fewInodes: true}) }, steps{
 		"delete files of other programs": func(w *world) { repairsDisks(w); time.Sleep(time.Second) },
 	}},
-	{"NotServing", "n3", logWith(diskFault{delay: time.Hour}), steps{"check its disk": repairsDisks}},
-	{"DiskFull", "n3", logWith(diskFault{write: syscall.ENOSPC}), steps{"free some space": repairsDisks}},
+	{"NotServingExplained DiskStalled", "n3", logWith(diskFault{delay: time.Hour}), steps{"check the storage": repairsDisks}},
+	{"NotServingExplained DiskFull", "n3", logWith(diskFault{write: syscall.ENOSPC}), steps{"free some space": repairsDisks}},
+	{"NotServingNoCommits", "n1", func(w *world) {
+		w.found(three)
+		w.breakDisk("n2", "log", diskFault{delay: time.Hour})
+		w.breakDisk("n3", "log", diskFault{delay: time.Hour})
+		_ = w.put("n1", "key", 1) // it times out
+	}, steps{"the voters that are down or can't write": repairsDisks}},
 	{"DiskFullStopped", "n3", logWith(diskFault{sync: syscall.ENOSPC}), steps{"start it again": starts("n3")}},
 	{"DiskFailed", "n3", logWith(diskFault{sync: syscall.EIO}), steps{
 		"start the node again":                    starts("n3"),

@@ -55,7 +55,7 @@ var memberAdvice = []adviceCase{
 		w.check(w.put("n1", "key", 1))
 		w.awaitAdvice("RepairDisk")
 		w.run("n1", "resume")
-	}, steps{"repair the stalled disks of n3": repairsDisks}},
+	}, steps{"repair the disks of n3": repairsDisks}},
 	{"SpreadWouldLoseQuorum", "n1", func(w *world) { w.zones("a a b c"); down("n3")(w); w.join("n4") }, steps{
 		"start the voters that are down": starts("n3"),
 	}},
@@ -69,7 +69,7 @@ var memberAdvice = []adviceCase{
 		"start it again": starts("n3"),
 		"add a member":   addAndRemove,
 	}},
-	{"diskFirst DiskFull", "n1", func(w *world) {
+	{"diskFullFirst DiskFull", "n1", func(w *world) {
 		logWith(diskFault{write: syscall.ENOSPC})(w)
 		w.run("n1", "policy set dead-after=5s")
 	}, steps{"free some space": repairsDisks}},

@@ -45,10 +45,10 @@ var roles = []struct {
 		"AbandonOnEach AddressSilent ClusterKnownToPeer ClusterMayExist ClusterNameDiffers ClusterRefusesNode " +
 			"ClusterSilent ConflictAcceptedGenesis ConflictTwoClusters DataDiffersUnknown ExpectDiffers FounderRefuses " +
 			"JoinPendingNoLeader JoinsOnly LeaderZoneEmpty LogInDoubtAll NameConflictNever NoQuorumReachableLost " +
-			"NoQuorumReachableRefused NotActiveReplaced NotApprovedTaken NotServing OneSeed OtherNodeThere " +
+			"NoQuorumReachableRefused NotActiveReplaced NotApprovedTaken NotServingExplained OneSeed OtherNodeThere " +
 			"PeerUnreachable PinNamesAnotherCluster Pinned RefusedCopy RemovalWaits ReplacesLiving " +
 			"ReplacesLivingSilent SameAddress SameName SameNodeTwice SeedPinned SeedRemoved SeedUnreachable " +
-			"SeedsDiffer SeedsDifferExpect SeedsDifferNone TooManyEligible VersionDiffers diskFirst"},
+			"SeedsDiffer SeedsDifferExpect SeedsDifferNone TooManyEligible VersionDiffers diskFullFirst"},
 	{"witness joins", variant{flag: "--witness", host: "n4"},
 		"AbandonOnEach AddressSilent Announced AnnouncedLearner CoFounderMissing CoFounderMissingChanged " +
 			"JoinPendingUnreachable JoinRefused NeedsMember NoClusterFound NoClusterFoundNoAddress " +

@@ -19,6 +19,6 @@ func alarmsRaised(t *testing.T) admin.WhyAnswer {
 		{Alarm: pb.AlarmType_NOSPACE, MemberID: uint64(n2)},
 		{Alarm: pb.AlarmType_CORRUPT, MemberID: uint64(n3)},
 		{Alarm: pb.AlarmType_CORRUPT},
-	})...)
+	}, nil)...)
 	return a
 }

@@ -48,6 +48,7 @@ const (
 	OutagesRequest          = 'o' // recent failures; see package outage
 	RoomRequest             = 'r' // whether the disk has room; see package space
 	ServingRequest          = 's' // whether the member can serve clients
+	ShortageRequest         = 'n' // why the member has raised the alarm NOSPACE; see package maintenance
 	SurvivorRequest         = 'S' // the end of the member's log, for `muster recover quorum`; see package outage
 	TopRequest              = 'T' // the accounts of clients; see package top
 	TraceRequest            = 't'

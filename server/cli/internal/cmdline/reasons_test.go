@@ -37,8 +37,8 @@ func TestReasonForSeveralMembersIsPrintedOnce(t *testing.T) {
   - c has not responded for 5s [critical]
       way out for each: start it; if it runs, run 'muster why' there; if it is gone for good, run
         'muster remove b' or 'muster remove c'
-  - each of g and h has a slow disk: a write took too long a moment ago [info]
-      way out: repair or replace the disk of each
+  - each of g and h is not promoted, because a write to its log took too long a moment ago [info]
+      way out: wait a few seconds; if it lasts or returns, repair or replace the disk of each
   - another change of the membership is in progress [info]
       way out: try again when it is done
 `

@@ -145,7 +145,7 @@ func (s *Sample) whyUnfit(m admin.MemberLine) event.Reason {
 	case s.isBehind(m):
 		return diagnose.MemberBehind(m.Name, fmt.Sprintf("has applied the log up to index %d of %d", m.Applied, s.committed))
 	case m.DiskStalled > 0 || m.ApplyStalled > 0:
-		return diagnose.MemberBehind(m.Name, "has been stalled for "+units.Span(max(m.DiskStalled, m.ApplyStalled)))
+		return diagnose.MemberBehind(m.Name, "has been unable to write for "+units.Span(max(m.DiskStalled, m.ApplyStalled)))
 	case leads && (m.Inactive > 0 || m.Term != s.Cluster.Term):
 		return diagnose.MemberBehind(m.Name, "does not follow the leader")
 	case s.Cluster.Degraded.Lacks(m.ID):

@@ -155,6 +155,8 @@ func addError(e *top.Entry, err error) {
 		e.Amounts[top.Refusals]++
 	default:
 		e.Amounts[top.Failures]++
+		e.Unserved = code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.Canceled ||
+			errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
 	}
 }
 

@@ -34,6 +34,7 @@ func (s *Server) CountHTTP(w http.ResponseWriter, r *http.Request, next http.Han
 			e.Amounts[top.Refusals] = 1
 		default:
 			e.Amounts[top.Failures] = 1
+			e.Unserved = resp.Status == http.StatusServiceUnavailable || resp.Status == http.StatusGatewayTimeout
 		}
 	} else if req.Costly {
 		addDuration(&e, time.Since(c.start))

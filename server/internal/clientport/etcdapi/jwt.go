@@ -34,6 +34,11 @@ type JWT struct {
 	ttl     time.Duration
 }
 
+// String returns the signing method and the lifetime of the tokens, as in --auth-token. It reveals nothing of the keys.
+func (j *JWT) String() string {
+	return "jwt,sign-method=" + j.method.Alg() + ",ttl=" + units.FormatDuration(j.ttl)
+}
+
 // errVerifyOnly has the same text as in etcd.
 var errVerifyOnly = errors.New("auth: token signing attempted with verify-only key")
 

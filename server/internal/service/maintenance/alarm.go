@@ -19,24 +19,28 @@ import (
 )
 
 // AlarmService returns the service that logs and explains the alarms that any member has raised. It calls record
-// when an alarm is raised or cleared.
-func AlarmService(m *service.Member, record func(kind, text string)) service.Service {
+// when an alarm is raised or cleared. own returns what this member lacks now, and must not block.
+func AlarmService(m *service.Member, record func(kind, text string), own func() Shortage) service.Service {
+	shortages := &shortages{m: m, own: own}
+	explain := func(alarms []*pb.AlarmMember) []event.Reason { return WhyAlarm(m.Node.Status(), alarms, shortages.of) }
 	return service.Service{
 		Run: func(ctx context.Context) {
 			var logged []*pb.AlarmMember
 			count := 0
 			for m.Changes.Await(ctx, wait.UntilTick(time.Second), func() bool { return len(m.Store.Alarms()) != count }) {
 				count = len(m.Store.Alarms())
-				logged = logChanges(m, logged, record)
+				shortages.update(ctx)
+				logged = logChanges(m, logged, record, explain)
 			}
 		},
-		Why: func() []event.Reason { return m.AdviseElection(WhyAlarm(m.Node.Status(), m.Store.Alarms())) },
+		Requests: map[byte]muster.RequestHandler{service.ShortageRequest: shortages.respond},
+		Why:      func() []event.Reason { return m.AdviseElection(explain(m.Store.Alarms())) },
 	}
 }
 
-// WhyAlarm returns a reason for each alarm: what the alarm prevents, and how to
-// clear it.
-func WhyAlarm(st *cluster.Status, alarms []*pb.AlarmMember) []event.Reason {
+// WhyAlarm explains what the alarms prevent, and how to clear them. Alarms NOSPACE with the same cause share one reason.
+// shortageOf returns what a member lacks.
+func WhyAlarm(st *cluster.Status, alarms []*pb.AlarmMember, shortageOf func(cluster.NodeID) Shortage) []event.Reason {
 	voters := 0
 	for _, m := range st.Members {
 		if m.Role == cluster.Voter {
@@ -45,21 +49,24 @@ func WhyAlarm(st *cluster.Status, alarms []*pb.AlarmMember) []event.Reason {
 	}
 	corrupt := slices.ContainsFunc(alarms, func(a *pb.AlarmMember) bool { return a.GetAlarm() == pb.AlarmType_CORRUPT })
 	var out []event.Reason
+	short := map[Shortage][]cluster.Member{}
 	for _, a := range alarms {
 		id := cluster.NodeID(a.GetMemberID())
-		who := "member " + id.String()
 		m, known := st.Known(id)
-		if known {
-			who = m.Name
+		if !known {
+			m.Name = "member " + id.String()
 		}
 		var r event.Reason
-		switch {
-		case a.GetAlarm() == pb.AlarmType_NOSPACE && corrupt:
-			r = diagnose.AlarmNoSpaceCorrupt(who)
-		case a.GetAlarm() == pb.AlarmType_NOSPACE && !known:
-			r = diagnose.AlarmNoSpaceGone(who)
+		switch who := m.Name; {
 		case a.GetAlarm() == pb.AlarmType_NOSPACE:
-			r = diagnose.AlarmNoSpace(who)
+			cause := memberGone
+			if corrupt {
+				cause = corruptFirst
+			} else if known {
+				cause = shortageOf(m.ID)
+			}
+			short[cause] = append(short[cause], m.Member)
+			continue
 		case a.GetAlarm() != pb.AlarmType_CORRUPT:
 			r = diagnose.AlarmUnknown(who, a.GetAlarm().String())
 		case id == etcdsnap.MigrationAlarm:
@@ -80,7 +87,7 @@ func WhyAlarm(st *cluster.Status, alarms []*pb.AlarmMember) []event.Reason {
 		}
 		out = append(out, r)
 	}
-	return out
+	return append(out, whyNoSpace(short)...)
 }
 
 // IsAlarmRaised reports whether an alarm about the member id is raised in m's store.
@@ -119,7 +126,9 @@ func propose(ctx context.Context, m *service.Member, action pb.AlarmRequest_Alar
 
 // logChanges logs the alarms that were raised or cleared since the last call, by any
 // member. It takes the alarms of the last call and returns the current ones.
-func logChanges(m *service.Member, last []*pb.AlarmMember, record func(kind, text string)) []*pb.AlarmMember {
+func logChanges(
+	m *service.Member, last []*pb.AlarmMember, record func(kind, text string), explain func([]*pb.AlarmMember) []event.Reason,
+) []*pb.AlarmMember {
 	now := m.Store.Alarms()
 	// A closed store returns no alarms. It may close at any time, so check that it is open after reading them.
 	if revision, _ := m.Store.Revision(); revision == 0 {
@@ -127,7 +136,7 @@ func logChanges(m *service.Member, last []*pb.AlarmMember, record func(kind, tex
 	}
 	for _, a := range now {
 		if !contains(last, a) {
-			r := WhyAlarm(m.Node.Status(), []*pb.AlarmMember{a})[0]
+			r := explain([]*pb.AlarmMember{a})[0]
 			m.Log.Warn(r.Text, "event", "alarm_raised", "way_out", r.WayOut)
 			record("alarm_raised", r.Text)
 		}

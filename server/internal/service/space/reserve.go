@@ -148,7 +148,11 @@ func (r *Reserve) why() []event.Reason {
 	}
 	have, need := d.Available(), d.Needed()
 	if have.Bytes < need.Bytes {
-		return []event.Reason{diagnose.DiskReserve(units.Bytes(have.Bytes), r.m.DataDir, units.Bytes(need.Bytes))}
+		reason := diagnose.DiskReserve
+		if d.Spared { // a compaction would discard the history of the whole cluster, and not help this member
+			reason = diagnose.DiskReserveSpared
+		}
+		return []event.Reason{reason(units.Bytes(have.Bytes), r.m.DataDir, units.Bytes(need.Bytes))}
 	}
 	inodes := func(a amount) string { return units.Count(int(a.Inodes), "inode") }
 	return []event.Reason{diagnose.DiskReserveInodes(inodes(have), r.m.DataDir, inodes(need))}

@@ -55,6 +55,17 @@ func (r *Reserve) setAlarm(ctx context.Context, d ballast.State, a *alarm) {
 	}
 }
 
+// Shortage returns what this member lacks to accept puts. q and r may be nil.
+func Shortage(q *StoreQuota, r *Reserve) maintenance.Shortage {
+	switch {
+	case r != nil && (r.Refuses() || r.alarm.Load().raised):
+		return maintenance.DiskShortage
+	case q != nil && q.isReached():
+		return maintenance.QuotaShortage
+	}
+	return maintenance.NoShortage
+}
+
 // isRaised reports whether the store has the alarm NOSPACE for the given member.
 func (r *Reserve) isRaised(id cluster.NodeID) bool {
 	return slices.ContainsFunc(r.store.Alarms(), func(a *pb.AlarmMember) bool {

@@ -69,6 +69,16 @@ func (q *StoreQuota) Admit(cost int64) bool {
 	return false
 }
 
+// isReached reports whether the store is at its limit, or the last refused request would still not fit. It doesn't
+// measure the store.
+func (q *StoreQuota) isReached() bool {
+	used := q.base.Load() + q.store.Written()
+	if q.meter.WasEverOn() { // backups may keep compacted history
+		used = min(used, q.meter.MinContent())
+	}
+	return used+q.refused.Load() >= q.limit
+}
+
 // Limit returns the quota in bytes.
 func (q *StoreQuota) Limit() int64 { return q.limit }
 

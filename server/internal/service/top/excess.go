@@ -26,7 +26,7 @@ var excessLimits = []struct {
 }
 
 // Excesses returns, for each warning threshold, the client host that exceeded it most in the last recording interval. A
-// host occurs at most once.
+// host occurs at most once. Calls that the member has not served don't count, nor do the connections for them.
 func (r *Recorder) Excesses() (found []Excess) {
 	r.stepsMu.Lock()
 	entries := r.step(max(0, r.number-1)).entries
@@ -38,11 +38,17 @@ func (r *Recorder) Excesses() (found []Excess) {
 			if skipped[e.Host] || l.measure == Calls && e.Amounts[Writes]+e.Amounts[Reads] > 0 {
 				continue
 			}
-			if sums[e.Host] += e.Amounts[l.measure] / stepLength.Seconds(); sums[e.Host] > sums[worst] {
-				worst = e.Host
-			}
-			if e.Amounts[l.measure] > largest[e.Host].Amounts[l.measure] {
+			amount := e.Amounts[l.measure]
+			if e.Unserved && (l.measure == Failures || l.measure == Calls || l.measure == Connects) {
+				amount -= e.Amounts[Failures] // the start of a stream, and a connection, are in other rows
+			} else if amount > largest[e.Host].Amounts[l.measure] {
 				largest[e.Host] = e
+			}
+			sums[e.Host] += amount / stepLength.Seconds()
+		}
+		for _, e := range entries {
+			if sums[e.Host] > sums[worst] {
+				worst = e.Host
 			}
 		}
 		if sums[worst] >= l.limit {

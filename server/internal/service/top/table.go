@@ -44,6 +44,9 @@ type Action struct {
 	Cause  string // of a failure or a refusal
 	Key    string
 	Range  bool // Key is the common prefix of several keys, and may be empty
+
+	// Unserved is set if the call has timed out, or the member was unavailable. Its client is then right to repeat it.
+	Unserved bool `json:"-"`
 }
 
 // SetKey sets a.Key and a.Range. It truncates a long key before it copies it.

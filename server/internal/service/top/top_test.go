@@ -166,7 +166,7 @@ func TestLargestActivityFitsAResponse(t *testing.T) {
 	withRecorder(t, func(t *testing.T, r *Recorder) {
 		long := strings.Repeat("\xff", 1000)
 		for i := range maxRows {
-			e := Entry{Client: Client{long, long}, Action: Action{long, long, fmt.Sprint(i, long), true}}
+			e := Entry{Client: Client{long, long}, Action: Action{Method: long, Cause: long, Key: fmt.Sprint(i, long), Range: true}}
 			for m := range e.Amounts {
 				e.Amounts[m] = math.Pi
 			}
