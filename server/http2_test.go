@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -13,6 +14,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/net/http2"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
@@ -120,6 +122,36 @@ func TestHTTP2ServesEverything(t *testing.T) {
 				t.Errorf("range as JSON: %s, %v", b, err)
 			}
 		})
+	}
+}
+
+// The listener sends settings before package http does. curl and Node.js close a connection on which this one changes.
+func TestHTTP2PrioritySettingDoesNotChange(t *testing.T) {
+	s, _ := single(t, nil)
+	c, err := net.Dial("tcp", s.ClientAddr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	c.SetDeadline(time.Now().Add(patience))
+	io.WriteString(c, http2.ClientPreface)
+	frames := http2.NewFramer(c, c)
+	frames.WriteSettings()
+	getRoot := []byte{0x82, 0x86, 0x84} // from HPACK's static table
+	frames.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: getRoot, EndHeaders: true, EndStream: true})
+	var values []uint32
+	for len(values) < 2 {
+		f, err := frames.ReadFrame()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if f, ok := f.(*http2.SettingsFrame); ok && !f.IsAck() {
+			v, _ := f.Value(http2.SettingNoRFC7540Priorities)
+			values = append(values, v)
+		}
+	}
+	if values[0] != values[1] {
+		t.Errorf("the setting changes from %d to %d", values[0], values[1])
 	}
 }
 

@@ -38,7 +38,13 @@ func needsOnlyGRPC(c net.Conn, maxStreams uint32) (read []byte, grpc bool, err e
 	frames.SetMaxReadFrameSize(16 << 10) // a client may not send longer frames before it is allowed to
 	frames.ReadMetaHeaders = hpack.NewDecoder(4096, nil)
 	frames.MaxHeaderListSize = maxFirstRequest
-	if err := frames.WriteSettings(http2.Setting{ID: http2.SettingMaxConcurrentStreams, Val: maxStreams}); err != nil {
+	err = frames.WriteSettings(
+		http2.Setting{ID: http2.SettingMaxConcurrentStreams, Val: maxStreams},
+		// Package http sends this setting, which must not change after the first frame (RFC 9218, section 2.1). The
+		// library nghttp2, as in curl and Node.js, would close the connection.
+		http2.Setting{ID: http2.SettingNoRFC7540Priorities, Val: 1},
+	)
+	if err != nil {
 		return nil, false, err
 	}
 	if err := c.SetReadDeadline(time.Now().Add(sniffTimeout)); err != nil {
