@@ -39,11 +39,17 @@ func (g GRPC) withDefaults() GRPC {
 }
 
 // http2 converts g to net/http's HTTP/2 settings. The minimum ping interval has no equivalent there.
-func (g GRPC) http2() *http.HTTP2Config {
+func (g GRPC) http2(streamWindow int64) *http.HTTP2Config {
 	return &http.HTTP2Config{
 		MaxConcurrentStreams: int(min(g.MaxConcurrentStreams, math.MaxInt32)), // package http replaces larger values by its default
 		SendPingTimeout:      g.KeepaliveInterval,
 		PingTimeout:          g.KeepaliveTimeout,
+
+		// Unlike gRPC, package http counts unread bytes toward the connection's window. Requests that wait for memory
+		// must not fill that window: they would block all others, even those that have the memory. So only the windows
+		// of the streams limit a client. Package http documents a maximum of 4 MiB, but accepts any int32.
+		MaxReceiveBufferPerStream:     int(streamWindow),
+		MaxReceiveBufferPerConnection: 1 << 30,
 	}
 }
 

@@ -46,7 +46,7 @@ func (s *Server) newHTTP(h http.Handler) *http.Server {
 	protocols.SetUnencryptedHTTP2(true) // with TLS too: the listener has done the handshake
 	return &http.Server{
 		Protocols:         protocols,
-		HTTP2:             s.cfg.GRPC.http2(),
+		HTTP2:             s.cfg.GRPC.http2(s.api.StreamWindow()),
 		Handler:           listener.TrackRequests(access.NewBodyDeadline(h)),
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       5 * time.Minute,

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/testkit/testcert"
+	"github.com/musterhq/muster/server/internal/clientport/budget"
 )
 
 // overHTTP2 is a client that keeps one connection and speaks HTTP/2 only.
@@ -122,6 +123,45 @@ func TestHTTP2ServesEverything(t *testing.T) {
 				t.Errorf("range as JSON: %s, %v", b, err)
 			}
 		})
+	}
+}
+
+// Large requests stay unread while they wait for memory. They must not block the other requests of their connection.
+func TestUnreadRequestsDoNotBlockAProxysConnection(t *testing.T) {
+	ca := testcert.New(t, "ca")
+	own := ca.Issue("server", -time.Hour, time.Hour)
+	s, _ := single(t, func(c *Config) { c.TLS = TLS{CertFile: own.Cert, KeyFile: own.Key} })
+	c := overHTTP2(t, clientConfig(t, ca.File, nil))
+	put := func(size int) error {
+		return call(t, c, s.ClientAddr(), "/etcdserverpb.KV/Put", &pb.PutRequest{Key: []byte("k"), Value: make([]byte, size)}, &pb.PutResponse{})
+	}
+	if err := put(1); err != nil {
+		t.Fatal(err)
+	}
+	var other budget.Inbound // holds all memory for large requests
+	other.Begin(s.intake, nil, 0)
+	received, err := other.Reserve(t.Context(), budget.Client{}.Flow("", nil), s.intake.LargeBytes())
+	if err != nil {
+		t.Fatal(err)
+	}
+	received(s.intake.LargeBytes())
+
+	const large = 24 // their windows exceed package http's limit of 4 MiB
+	results := make(chan error, large)
+	for range large {
+		go func() { results <- put(300 << 10) }()
+	}
+	for deadline := time.Now().Add(patience); s.intake.Waiting().Requests < large && time.Now().Before(deadline); {
+		time.Sleep(10 * time.Millisecond)
+	}
+	if err := put(1); err != nil {
+		t.Errorf("a small put: %v", err)
+	}
+	other.End()
+	for range large {
+		if err := <-results; err != nil {
+			t.Errorf("a large put: %v", err)
+		}
 	}
 }
 

@@ -165,7 +165,7 @@ func (s *Server) receive(
 		return cmp.Or(overload, refusal), err
 	}
 	client := s.client(ctx)
-	if !inbound.Begin(s.cfg.Intake, client.Conn, min(size, s.streamWindow())) {
+	if !inbound.Begin(s.cfg.Intake, client.Conn, min(size, s.StreamWindow())) {
 		return s.overloaded(ctx, outOfMemory), nil
 	}
 	limited, cancel := withHoldDeadline(ctx)
@@ -284,8 +284,8 @@ func receiveErr(err error) error {
 	return status.Errorf(codes.Internal, "grpc: failed to read the request: %v", err)
 }
 
-// streamWindow returns the flow-control window of a stream: the bytes a client may send before the server reads any.
-func (s *Server) streamWindow() int64 {
+// StreamWindow returns the flow-control window of a stream: the bytes a client may send before the server reads any.
+func (s *Server) StreamWindow() int64 {
 	return min(max(s.cfg.Intake.LargeBytes()/unreadRequests, minStreamWindow), maxStreamWindow)
 }
 

@@ -237,7 +237,7 @@ func New(cfg Config) *Server {
 func (s *Server) Options() []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.NumStreamWorkers(streamWorkers),
-		grpc.StaticStreamWindowSize(int32(s.streamWindow())),
+		grpc.StaticStreamWindowSize(int32(s.StreamWindow())),
 		grpc.StaticConnWindowSize(connWindow),
 		grpc.ForceServerCodecV2(newCodec()),
 		grpc.MaxRecvMsgSize(s.MaxMessageBytes()),
