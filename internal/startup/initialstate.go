@@ -121,8 +121,15 @@ func (s *starting) rename(self wire.Identity) error {
 			"start each member with its own data directory, or a new member with an empty one",
 			s.DataDir, datadir.ErrOtherNode, old, self.PeerAddr, other)
 	}
-	if s.DryRun {
+	if s.DryRun { // it knows neither the current members nor the address that this one would advertise
 		return nil
+	}
+	// A copy is usually older than the announcement of the new member, so it doesn't know that address at all.
+	if _, known := all.At(self.PeerAddr, 0); !known && listed.ID != 0 && len(all.Members) > 1 {
+		return wording.Errorf("%s is the %w: it belongs to %q at %s, not to %q at %s; "+
+			"if it is a copy for a new member, start that member with an empty directory; "+
+			"if the member has moved, start it once with {--name} %s, and change the name afterwards",
+			s.DataDir, datadir.ErrOtherNode, old, listed.PeerAddr, self.Name, self.PeerAddr, wording.ShellQuote(old))
 	}
 	if other, taken := all.ByName(self.Name); taken && other.ID != self.NodeID {
 		s.Node.Logger.Warn("another member has this member's new name, so the member list keeps the previous one",

@@ -81,6 +81,33 @@ func TestMembersOfAClusterTakeNewNames(t *testing.T) {
 	})
 }
 
+// The clone of a stopped member's machine must not take that member's place, which would end the member for good.
+func TestCopyUnderANewNameAndAddressIsRefused(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		all := etcdCluster(t)
+		a, clone := all[0], newEtcdMember(t, "d")
+		list := "--initial-cluster=a=http://" + a.peer + ",b=http://" + all[1].peer + ",c=http://" + all[2].peer
+		all[1].start(list)
+		all[2].start(list)
+		clone.check(os.CopyFS(clone.dir, os.DirFS(a.dir)))
+		clone.start(list+",d=http://"+clone.peer, "--initial-cluster-state=existing")
+		if code := clone.running.wait(); code != cmdline.ExitData || !strings.Contains(clone.running.stderr.String(), "--name a,") {
+			t.Fatalf("exit %d, %s", code, &clone.running.stderr)
+		}
+
+		// The member itself moves as the error advises.
+		a.peer = nobody(t)
+		for _, name := range []string{"a", "moved"} {
+			a.start(list, "--name="+name)
+			a.await(name+" ", "members")
+			a.await(a.peer, "members")
+			a.await("written", "put", "key", "value")
+			a.stop()
+		}
+	})
+}
+
 // Without etcd's flags a new name is refused, and the advice keeps the data.
 func TestAdviceForANewNameKeepsTheData(t *testing.T) {
 	t.Parallel()
