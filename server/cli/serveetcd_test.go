@@ -62,6 +62,9 @@ func TestClusterByEtcdsFlags(t *testing.T) {
 		if code := third.wait(); code != cmdline.ExitOK { // as etcd, so that Restart=on-failure doesn't start it again
 			t.Errorf("a removed member: exit %d, %s", code, third.stderr.String())
 		}
+		if third = member(2, founders); third.wait() != cmdline.ExitOK || !strings.Contains(third.stderr.String(), "was removed") {
+			t.Errorf("a removed member that is started again: %s", third.stderr.String())
+		}
 		fourth.signals <- os.Interrupt
 		if code := fourth.wait(); code != cmdline.ExitOK || !strings.Contains(fourth.stderr.String(), "waits for a cluster") {
 			t.Fatalf("exit %d, %s", code, fourth.stderr.String())

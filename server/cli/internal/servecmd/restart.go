@@ -81,8 +81,7 @@ func endError(srv *server.Server) error {
 		return errors.New("the node stopped without an error")
 	case errors.Is(err, muster.ErrRemoved):
 		return cmdline.WithHint(err, "Its data directory can't be used again. "+
-			"To use this machine for a new member, start it with an empty data directory and --join-only.\n"+
-			"With --etcd-flags, first add the member with `etcdctl member add`.")
+			"To use this machine for a new member, start it with an empty data directory and --join-only.")
 	}
 	err = fmt.Errorf("the node stopped: %w", err)
 	if why := srv.Why(); errors.Is(err, muster.ErrDisk) && len(why) > 0 {

@@ -50,6 +50,10 @@ func serveStandalone(
 	if err != nil {
 		notifyStopping(config.HideTokens(err.Error()))
 	}
+	if flags.EtcdFlags && errors.Is(err, muster.ErrRemoved) { // etcd exits with 0, so a unit with Restart=on-failure stays stopped
+		log.Warn("the member was removed; to use this machine again, run `etcdctl member add`, and empty the data directory")
+		return nil
+	}
 	return err
 }
 
@@ -87,10 +91,6 @@ func (m *standalone) supervise(ctx context.Context, srv *server.Server) (final b
 			select {
 			case <-time.After(time.Second):
 			case <-m.signals:
-			}
-			if errors.Is(err, muster.ErrRemoved) { // etcd exits with 0, so a unit with Restart=on-failure stays stopped
-				m.log.Warn("the member was removed; to use this machine again, run `etcdctl member add`, and empty the data directory")
-				return true, nil
 			}
 		}
 		return false, endError(srv)
