@@ -95,7 +95,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	counter("etcd_server_slow_apply_total", "Batches of commands that took longer than 0.1 s to apply.",
 		c.slowApplies.Load())
 	counter("etcd_network_client_grpc_received_bytes_total",
-		"Bytes from gRPC clients, with HTTP/2 overhead unless the client also offers HTTP/1.1.",
+		"Bytes from gRPC clients, with HTTP/2 overhead on connections that carry only gRPC.",
 		c.from.GRPCBytes.Received.Load())
 	counter("etcd_network_client_grpc_sent_bytes_total", "Bytes to gRPC clients, counted like those received.", c.from.GRPCBytes.Sent.Load())
 
