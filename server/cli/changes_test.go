@@ -137,6 +137,9 @@ func TestRepeatedChangesOfKeysAndUsers(t *testing.T) {
 		}
 		s.refuses("user add u:p", "user add u --no-password", "user add c:p", "user revoke-role u typo", "user revoke-role typo r",
 			"role revoke-permission r /a", "role revoke-permission typo /a", "compact 100")
+		s.changes(true, "role add root")
+		s.refuses("role revoke-permission r / --prefix", "role revoke-permission r /0 /ab", "role revoke-permission root /a")
+		s.changes(false, "role revoke-permission r /0 /a")
 		s.run(cmdline.ExitFailed, "", "role add r -w simple") // as etcdctl does
 		s.twice("role revoke-permission r /a --prefix", "user revoke-role u r", "role delete r", "auth enable")
 		s.changes(false, "user add u:new --user root:r")

@@ -90,14 +90,15 @@ func revokePermissionCommand(p *cmdline.Process) *cobra.Command {
 			what = "range " + rangeText([]byte(args[1]), end)
 		}
 		if errors.Is(err, rpctypes.ErrGRPCPermissionNotGranted) {
-			// The role must not seem to have lost a key that it keeps, as when --prefix was forgotten.
+			// The role must not seem to have lost keys that it keeps, as after a wrong or missing --prefix.
 			role, readErr := authClient(s).RoleGet(ctx, &pb.AuthRoleGetRequest{Role: args[0]})
 			for _, p := range role.GetPerm() {
-				if keyrange.Of(p.GetKey(), p.GetRangeEnd()).Contains(key) {
+				if keyrange.Of(p.GetKey(), p.GetRangeEnd()).Contains(key) || keyrange.Of(key, end).Contains(p.GetKey()) {
 					return cmdline.WithHint(err, "The role has a permission for "+permittedKeys(s, p.GetKey(), p.GetRangeEnd())+".")
 				}
 			}
-			s.AlreadySo(readErr == nil, "role %s has no permission for the %s", args[0], what)
+			// The role root may use all keys without a permission.
+			s.AlreadySo(readErr == nil && args[0] != "root", "role %s has no permission for the %s", args[0], what)
 		}
 		return s.PrintChange(resp, err, "Permission of %s is revoked from role %s", what, args[0])
 	})
