@@ -35,7 +35,7 @@ func Main() {
 	args, _ := servecmd.ContainerCommand(os.Args[0], os.Args[1:], p.Env)
 	program := servecmd.Program(args, p.Env)
 	if program == wording.EtcdFlags {
-		servecmd.NameProcessEtcd(args)
+		servecmd.NameProcessEtcd(args, p.Env)
 	}
 	wording.SetProgram(program)
 	os.Exit(int(runAs(p, os.Args[0], os.Args[1:])))

@@ -138,9 +138,23 @@ func TestCheckWorksBesideTheMember(t *testing.T) {
 
 // Otherwise a service would end at once, and report success.
 func TestCheckIsNoSetting(t *testing.T) {
-	code, _, stderr := runMuster([]string{"MUSTER_CHECK=true"}, "serve", "--single", "--data-dir", t.TempDir())
-	if code != cmdline.ExitUsage || !strings.Contains(stderr, "only on the command line") {
+	code, _, stderr := runMuster(nil, "serve", "--single", "--data-dir", t.TempDir(), "--config", fileWith(t, "check: true"))
+	if code != cmdline.ExitUsage || !strings.Contains(stderr, "is no setting") {
 		t.Errorf("exit code %d\n%s", code, stderr)
+	}
+}
+
+// A service's command line may be a shell command, to which no flag can be added.
+func TestVariableAsksForACheck(t *testing.T) {
+	client, peer := "http://"+nobody(t), "http://"+nobody(t)
+	for _, args := range [][]string{
+		{"--single", "--listen", client, "--peer-listen", peer},
+		{"--etcd-flags", "--listen-client-urls", client, "--advertise-client-urls", client, "--listen-peer-urls", peer},
+	} {
+		args = slices.Concat([]string{"serve"}, args, []string{"--data-dir", t.TempDir()})
+		if code, stdout, stderr := runMuster([]string{"MUSTER_CHECK=true"}, args...); code != cmdline.ExitOK || !strings.Contains(stdout, "valid") {
+			t.Errorf("%q: exit code %d\n%s%s", args, code, stdout, stderr)
+		}
 	}
 }
 

@@ -232,6 +232,7 @@ func TestPackageKeepsAMemberThatWouldNotStartAgain(t *testing.T) {
 		{"chmod 600 /etc/muster/token; muster serve --check --config /etc/muster/muster.yaml && exit 1; true", "permission denied"},
 		{"chmod 600 /etc/muster/muster.yaml; muster serve --check --config /etc/muster/muster.yaml && exit 1; true", "permission denied"},
 		{"echo MUSTER_MAX_TXN_OPS=0 >/etc/muster/environment", "--max-txn-ops"},
+		{"echo MUSTER_MAX_TXN_OPS=0 >/etc/muster/muster; " + dropIn + "EnvironmentFile=-/etc/muster/%N >a.conf", "--max-txn-ops"},
 		{dropIn + "Environment=MUSTER_STORE_FORMAT=7 >a.conf", "--store-format"},
 		{dropIn + `ExecStart= 'ExecStart=/usr/bin/muster serve \' '  --singel' >a.conf`, "--singel"},
 	} {
@@ -251,6 +252,29 @@ func TestPackageKeepsAMemberThatWouldNotStartAgain(t *testing.T) {
 	contains(t, m.run(installDeb+"; dpkg --remove muster"), "policy-rc.d forbids")
 	if m.run(invocation) != before {
 		t.Error("the package has restarted or stopped the member against policy-rc.d")
+	}
+}
+
+// A check that refuses a working unit would block every upgrade.
+func TestPackageRestartsAMemberWhoseUnitWasEdited(t *testing.T) {
+	if !isolated(t, "systemd-nspawn", "pgrep") {
+		return
+	}
+	m := boot(t, "m1")
+	m.run(installDeb + `; umask 077; muster token new >/etc/muster/token; mkdir /etc/systemd/system/muster.service.d`)
+	const serve = "/usr/bin/muster serve --config /etc/muster/muster.yaml --data-dir /var/lib/muster/data"
+	for _, settings := range []string{
+		"ExecStart=\nExecStart=/bin/sh -c 'exec " + serve + "'",
+		"LoadCredential=token:/etc/muster/token\nEnvironment=MUSTER_TOKEN_FILE=/run/credentials/muster.service/token",
+		"User=root\nStateDirectory=\nReadWritePaths=/var/lib/muster\nCapabilityBoundingSet=~\nSystemCallFilter=\n" +
+			"Environment=MUSTER_TOKEN_FILE=/etc/muster/token",
+	} {
+		m.run("cat >/etc/systemd/system/muster.service.d/a.conf <<'END'\n[Service]\n" + settings + "\nEND\n" +
+			"systemctl daemon-reload; systemctl restart muster")
+		before := m.run(invocation)
+		if out, err := try(m.shell(installDeb)...); err != nil || m.run(invocation) == before {
+			t.Errorf("with\n%s\nthe member was not restarted: %v\n%s", settings, err, out)
+		}
 	}
 }
 

@@ -17,6 +17,10 @@ import (
 	"github.com/musterhq/muster/server/internal/etcd/takeover"
 )
 
+// checkVariable has the effect of --check if it is "true", except that the check keeps its user. It is meant for a
+// check with the service's own command line, which may be a shell command that passes on no further argument.
+const checkVariable = "MUSTER_CHECK"
+
 // check is [serve] for `muster serve --check`. It takes the steps of a start as a dry run.
 func check(ctx context.Context, p *cmdline.Process, flags *serveflags.Flags, warnings []string) error {
 	log, err := flags.NewLogger(p.Err)
@@ -28,11 +32,13 @@ func check(ctx context.Context, p *cmdline.Process, flags *serveflags.Flags, war
 	}
 	// Root can read files that the member can't, so check as the user who runs the member.
 	_, dir, _ := serveflags.Defaults(flags.Server.Node.Name, flags.Server.Node.DataDir) // configure reports the error
-	user, err := fsys.OwnerOf(fsys.OS, dir).Become()
-	if err != nil {
-		return fmt.Errorf("check as user %s, who owns %s: %w", user, dir, err)
+	var owner fsys.Owner
+	if p.Env[checkVariable] != "true" {
+		owner = fsys.OwnerOf(fsys.OS, dir)
 	}
-	if user != "" {
+	if user, err := owner.Become(); err != nil {
+		return fmt.Errorf("check as user %s, who owns %s: %w", user, dir, err)
+	} else if user != "" {
 		log.Info("checking as the owner of the data directory", "user", user)
 		if err := checkConfigFile(flags.ConfigFile(), log); err != nil {
 			return err
@@ -91,8 +97,8 @@ func checkError(err error) error {
 	return failed
 }
 
-// cutCheck returns args without the flag --check, and reports whether they had it.
-func cutCheck(args []string) (rest []string, found bool) {
+// cutCheck returns args without the flag --check, and reports whether args or env ask for a check.
+func cutCheck(args []string, env map[string]string) (rest []string, found bool) {
 	rest = slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return arg == "--check" || arg == "--check=true" })
-	return rest, len(rest) < len(args)
+	return rest, len(rest) < len(args) || env[checkVariable] == "true"
 }

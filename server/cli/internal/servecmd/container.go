@@ -115,7 +115,7 @@ func findMembers() []containerMember {
 		}
 		line, env := readStrings(proc+"/cmdline"), config.Environment(readStrings(proc+"/environ"))
 		if args, _ := ContainerCommand(line[0], line[1:], env); len(args) > 0 && args[0] == "serve" {
-			if _, onlyChecks := cutCheck(args); !onlyChecks {
+			if _, onlyChecks := cutCheck(args, env); !onlyChecks {
 				members = append(members, containerMember{Args: args[1:], Env: env, Dir: proc + "/cwd"})
 			}
 		}

@@ -90,7 +90,7 @@ func ServeEtcd(p *cmdline.Process) *cobra.Command {
 		Short: "serve --etcd-flags",
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			run, discovery := serve, cmd.Context()
-			args, onlyCheck := cutCheck(args)
+			args, onlyCheck := cutCheck(args, p.Env)
 			if onlyCheck {
 				defer func() { err = checkError(err) }()
 				// Discovery would register this node. A member that has started before doesn't need it.

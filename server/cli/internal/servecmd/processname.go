@@ -8,8 +8,8 @@ import (
 
 // NameProcessEtcd gives this process the name etcd, for scripts that look for one. args is its command line for muster,
 // with serve and --etcd-flags. It may execute the program again, so call it before anything has been done.
-func NameProcessEtcd(args []string) {
-	if _, onlyChecks := cutCheck(args); onlyChecks || runtime.GOOS != "linux" {
+func NameProcessEtcd(args []string, env map[string]string) {
+	if _, onlyChecks := cutCheck(args, env); onlyChecks || runtime.GOOS != "linux" {
 		return
 	}
 	// pidof reads the first word of the command line, which only an exec can change. After a failure of either step,

@@ -70,7 +70,7 @@ A flag overrides a variable, and a variable overrides the file.`,
 		if helpAll {
 			return cmd.Help()
 		}
-		onCommandLine := onlyCheck
+		asked := onlyCheck || p.Env[checkVariable] == "true"
 		warnings, err := config.Load(cmd.Flags(), p.Env)
 		if err != nil {
 			return cmdline.Usagef("%w", err)
@@ -78,8 +78,8 @@ A flag overrides a variable, and a variable overrides the file.`,
 		if flags.EtcdFlags {
 			return cmdline.Usagef("--etcd-flags works only on the command line: muster serve --etcd-flags, followed by etcd's flags")
 		}
-		if onlyCheck != onCommandLine { // a service would end at once, and report success
-			return cmdline.Usagef("--check works only on the command line: remove MUSTER_CHECK, or the key check")
+		if onlyCheck != asked { // every start with this configuration would end at once, and report success
+			return cmdline.Usagef("--check is no setting: give it on the command line, or set %s=true", checkVariable)
 		}
 		if inImage && node.Name == "" {
 			node.Name = recovery.StoredName(node.DataDir)
