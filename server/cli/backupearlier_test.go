@@ -135,26 +135,21 @@ func TestAnEarlierSeriesExpiresLateAndSparesItsHolds(t *testing.T) {
 	})
 }
 
-// A restored cluster prunes the series of the original only if the original has stopped, and by the longer retention.
-func TestARestoredClusterPrunesOnlyWhatTheOriginalHasGivenUp(t *testing.T) {
+// A restored cluster can't tell whether the original is lost or only paused.
+func TestARestoredClusterLeavesTheSeriesOfTheOriginalAlone(t *testing.T) {
 	t.Parallel()
-	for name, tt := range map[string]struct {
-		keep            string
-		running, pruned bool
-	}{
-		"running":          {"30s", true, false},
-		"longer retention": {"1h", false, false},
-		"lost":             {"30s", false, true},
-	} {
+	for name, running := range map[string]bool{"running": true, "stopped": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			bubble.Loopback(t, func(t testing.TB) {
 				to, dir := t.TempDir(), filepath.Join(t.TempDir(), "n1")
-				original, stop := backedUp(t, to, "--max-loss 2s --grace 0s --keep "+tt.keep)
+				original, stop := backedUp(t, to, "--max-loss 2s --grace 0s --keep 30s")
 				original.try(cmdline.ExitOK, "put /a held")
 				original.try(cmdline.ExitOK, "backup hold held")
+				original.try(cmdline.ExitOK, "put /a last")
+				original.try(cmdline.ExitOK, "backup now")
 				series := original.backupStatus().Series
-				if !tt.running {
+				if !running {
 					stop()
 				}
 				o := &backupUser{TB: t}
@@ -163,24 +158,20 @@ func TestARestoredClusterPrunesOnlyWhatTheOriginalHasGivenUp(t *testing.T) {
 				o.try(cmdline.ExitOK, "backup set --keep 20s --grace 0s --max-loss 2s --to "+to)
 				o.work(20 * time.Second)
 				o.try(cmdline.ExitOK, "backup diff --values held now", "held")
-				if tt.running {
-					o.try(cmdline.ExitFailed, "backup release held", "neither changes nor prunes")
+				o.try(cmdline.ExitFailed, "backup release held", "neither changes nor prunes")
+				if running {
 					original.try(cmdline.ExitOK, "put /a original")
-				} else {
-					o.try(cmdline.ExitOK, "backup release held")
 				}
 				o.work(2 * time.Minute)
-				if pruned := isPruned(to, series); pruned != tt.pruned {
-					t.Fatalf("the original series is pruned: %v, want %v", pruned, tt.pruned)
+				from := " --from " + filepath.Join(to, series)
+				o.try(cmdline.ExitOK, "backup verify"+from)
+				if !running {
+					o.try(cmdline.ExitOK, "backup diff --values held newest"+from, "last")
+					return
 				}
-				if !tt.pruned {
-					o.try(cmdline.ExitOK, "backup verify --from "+filepath.Join(to, series))
-				}
-				if tt.running {
-					original.try(cmdline.ExitOK, "backup verify", series)
-					if log := o.try(cmdline.ExitOK, "backup log /a --values"); strings.Contains(log, "original") {
-						t.Errorf("the copy lists a later change of the original:\n%s", log)
-					}
+				original.try(cmdline.ExitOK, "backup verify", series)
+				if log := o.try(cmdline.ExitOK, "backup log /a --values"); strings.Contains(log, "original") {
+					t.Errorf("the copy lists a later change of the original:\n%s", log)
 				}
 			})
 		})

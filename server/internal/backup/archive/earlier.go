@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"path"
@@ -27,16 +28,16 @@ type Earlier struct {
 
 	// Foreign says why the later series' cluster must not change this series. It is empty if the cluster may.
 	Foreign string
-	// Restored is set if a restore lies between this series and the later one.
-	Restored bool
 	// Quiet is how long the series must stay unchanged before its cluster counts as stopped.
 	Quiet time.Duration
 
 	downtime time.Duration // from End until the series was replaced
-	keeps    []Keep        // the retention policies of the clusters that were restored from
 }
 
 // Earlier returns the series of l that s continues, the newest first. A folder that was renamed is not among them.
+//
+// Only a recovered cluster may change an earlier series, because the operator has declared the rest of the cluster lost.
+// A restored cluster may be a test, and a silent original may only be paused or cut off from the target.
 func (l Lineage) Earlier(s *Series) (line []Earlier) {
 	var e Earlier // a series inherits the restrictions of the later ones
 	for child := s; child.Origin != nil && child.Origin.Parent != "" && len(line) < len(l); child = e.Series {
@@ -45,33 +46,27 @@ func (l Lineage) Earlier(s *Series) (line []Earlier) {
 		if i < 0 {
 			break
 		}
-		e.Series, e.Restored = l[i], e.Restored || o.Cause == Restored
+		e.Series = l[i]
 		end, known := o.Ancestors[o.Parent]
 		if !known {
 			end = e.Series.End()
 		}
-		e.End, e.downtime, e.Quiet = end, max(o.Began.Sub(end.Time), 0), o.IdleQuiet
-		var keep Keep // the parent's; zero if release 0.6.0 wrote it
-		if p := e.Origin; p != nil {
-			keep, _ = ParseKeep(p.Keep)
-			e.Quiet = p.IdleQuiet
-		}
-		if len(e.Changes) == 0 { // an idle cluster that ships no changes reuses its full backup for that long
+		settings := cmp.Or(e.Origin, o) // release 0.6.0 writes no origin
+		e.End, e.downtime, e.Quiet = end, max(o.Began.Sub(end.Time), 0), settings.IdleQuiet
+		if len(e.Changes) == 0 { // an idle cluster that ships no changes reuses its full backup for the whole window
+			keep, _ := ParseKeep(settings.Keep)
 			e.Quiet += keep.Window
-		}
-		if o.Cause == Restored {
-			e.keeps = append(slices.Clip(e.keeps), keep)
 		}
 		switch {
 		case e.Foreign != "":
 		case o.Cause == Copied:
 			e.Foreign = "another copy of this cluster may use it"
-		case !known || o.Cause == Restored && keep.Window == 0 || !e.Catalog.Exists() && !e.isEmpty():
-			e.Foreign = "its end, its retention or its holds are unknown"
+		case o.Cause != Recovered:
+			e.Foreign = "it belongs to the original of a restore"
+		case !known || !e.Catalog.Exists() && !e.isEmpty():
+			e.Foreign = "its end or its holds are unknown"
 		case !end.reaches(e.Series.End()):
 			e.Foreign = "another cluster has written to it since"
-		case o.Cause == Restored && e.Origin.Doubt != "":
-			e.Foreign = "its cluster may still run: " + e.Origin.Doubt
 		case l.hasRival(child):
 			e.Foreign = "another series continues it too"
 		}
@@ -80,40 +75,30 @@ func (l Lineage) Earlier(s *Series) (line []Earlier) {
 	return line
 }
 
-// hasRival reports whether another series has replaced the parent of s too. A recovered cluster is the parent's own
-// cluster, so only another recovery competes with it.
+// hasRival reports whether another recovery has replaced the parent of s too.
 func (l Lineage) hasRival(s *Series) bool {
 	own := s.Origin
 	return slices.ContainsFunc(l, func(other *Series) bool {
 		o := other.Origin
 		return o != nil && o.Series != own.Series && o.Parent == own.Parent && !other.isEmpty() &&
-			o.Ancestors[o.Parent].reaches(own.Ancestors[o.Parent]) && (own.Cause != Recovered || o.Cause == Recovered)
+			o.Ancestors[o.Parent].reaches(own.Ancestors[o.Parent]) && o.Cause == Recovered
 	})
 }
 
 // Unwanted is like [Series.Unwanted]. now is the time of the newest verified full backup of the later series.
 //
 // The time until the series was replaced doesn't count. Its last state may have writes that the later series lacks, and
-// stays for the longest period. A restored cluster may be a test with a short retention, so a file must also have
-// expired by the policy of the original cluster.
+// stays for the longest period.
 func (e Earlier) Unwanted(k Keep, now time.Time, holds []Hold) []File {
 	now = now.Add(-e.downtime)
-	return e.unheld(holds, func(s *Series) (files []File) {
-		keeps, votes := append(slices.Clip(e.keeps), k), map[string]int{}
-		for _, k := range keeps {
-			var expired []File
-			if now.Sub(e.End.Time) > k.longest() {
-				expired = s.expiredBefore(k, len(s.Fulls), math.MaxUint64, now)
-			} else if newest := s.lastIntactFull(); newest >= 0 {
-				expired = s.expiredAt(k, newest, now)
-			}
-			for _, f := range expired {
-				if votes[f.Name]++; votes[f.Name] == len(keeps) {
-					files = append(files, f)
-				}
-			}
+	return e.unheld(holds, func(s *Series) []File {
+		if now.Sub(e.End.Time) > k.longest() {
+			return s.expiredBefore(k, len(s.Fulls), math.MaxUint64, now)
 		}
-		return files
+		if newest := s.lastIntactFull(); newest >= 0 {
+			return s.expiredAt(k, newest, now)
+		}
+		return nil
 	})
 }
 

@@ -34,13 +34,13 @@ func TestOnlyOneClusterMayChangeAnEarlierSeries(t *testing.T) {
 	}{
 		"recovered":              {Lineage{successor("a", "old", 9, Recovered)}, ""},
 		"recovered twice":        {Lineage{successor("b", "a", 9, Recovered), successor("a", "old", 9, Recovered)}, ""},
-		"restored":               {Lineage{successor("a", "old", 9, Restored)}, ""},
+		"restored":               {Lineage{successor("a", "old", 9, Restored)}, "original of a restore"},
 		"copied":                 {Lineage{successor("a", "old", 9, Copied)}, "another copy"},
 		"recovered copy":         {Lineage{successor("b", "a", 9, Recovered), successor("a", "old", 9, Copied)}, "another copy"},
-		"rehearsal":              {Lineage{successor("a", "old", 5, Restored)}, "has written"},
-		"after a rehearsal":      {Lineage{successor("a", "old", 9, Restored), successor("b", "old", 5, Restored)}, ""},
-		"restored twice":         {Lineage{successor("a", "old", 9, Restored), successor("b", "old", 9, Restored)}, "continues it too"},
-		"restored beside it":     {Lineage{successor("a", "old", 9, Restored), successor("b", "old", 9, Recovered)}, "continues it too"},
+		"restored and recovered": {Lineage{successor("b", "a", 9, Recovered), successor("a", "old", 9, Restored)}, "original of a restore"},
+		"rehearsal":              {Lineage{successor("a", "old", 5, Recovered)}, "has written"},
+		"after a rehearsal":      {Lineage{successor("a", "old", 9, Recovered), successor("b", "old", 5, Recovered)}, ""},
+		"two recoveries":         {Lineage{successor("a", "old", 9, Recovered), successor("b", "old", 9, Recovered)}, "continues it too"},
 		"recovered beside a try": {Lineage{successor("a", "old", 9, Recovered), successor("b", "old", 9, Restored)}, ""},
 	} {
 		line := append(tt.others, seriesEndingAt("old", 9)).Earlier(tt.others[0])

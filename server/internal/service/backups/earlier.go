@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/server/internal/backup/archive"
 )
 
-// After a recovery or a restore, the uploader looks after the earlier series too: it keeps their holds, and deletes
-// their expired files. archive.Lineage.Earlier decides which series it may change.
+// After a recovery, the uploader looks after the earlier series too: it keeps their holds, and deletes their expired
+// files. archive.Lineage.Earlier decides which series it may change. It only reads the others, as after a restore.
 //
 // The holds and the states of the files stay in the catalog of their own series, where --from and a later recovery find
 // them. The backup record has a copy of the holds, which is ahead of the catalog only after a crash or a recovery.
@@ -58,12 +58,8 @@ func (u *uploader) readEarlier(ctx context.Context) ([]archive.Earlier, error) {
 	}
 	for i := range line {
 		e := &line[i]
-		switch running := max(u.catalog.uptime(), u.Clock.Now().Sub(e.End.Time)); {
-		case e.Foreign != "":
-		case unread != nil: // that folder may be a series that continues this one too
+		if e.Foreign == "" && unread != nil { // that folder may be a series that continues this one too
 			e.Foreign = errorText(unread)
-		case e.Restored && running <= e.Quiet:
-			e.Foreign = "the cluster that was restored from it may still run"
 		}
 		if e.Series, err = e.Complete(ctx, u.target); err != nil {
 			return nil, err
@@ -178,10 +174,8 @@ func (m *maintainer) expireEarlier(ctx context.Context, mayExpire bool) (due []d
 // markEarlier marks the unwanted files of an earlier series, and returns the files that may be deleted now. Their grace
 // period is counted in the running time of the current series.
 func (m *maintainer) markEarlier(e archive.Earlier, unwanted map[string]bool) (due []deletion) {
-	if !e.Restored { // a restored cluster doesn't shorten the original's grace period
-		e.Catalog.Grace = m.policy.grace
-	}
-	now, grace := m.catalog.uptime(), max(e.Catalog.Grace, m.policy.grace)
+	now, grace := m.catalog.uptime(), m.policy.grace
+	e.Catalog.Grace = grace
 	var through uint64
 	for f := range e.All {
 		switch {
