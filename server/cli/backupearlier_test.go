@@ -159,6 +159,7 @@ func TestARestoredClusterLeavesTheSeriesOfTheOriginalAlone(t *testing.T) {
 				o.work(20 * time.Second)
 				o.try(cmdline.ExitOK, "backup diff --values held now", "held")
 				o.try(cmdline.ExitFailed, "backup release held", "neither changes nor prunes")
+				o.try(cmdline.ExitOK, "backup release other", "there is no hold")
 				if running {
 					original.try(cmdline.ExitOK, "put /a original")
 				}

@@ -102,8 +102,22 @@ func releaseCommand(p *cmdline.Process) *cobra.Command {
 			return err
 		}
 		done, err := s.Backups().Release(ctx, args[0])
-		held := slices.ContainsFunc(before.Holds, func(h archive.Hold) bool { return h.Name == args[0] })
-		s.AlreadySo(before.On && !held && client.Refused(err, admin.CodeRefused), "there is no hold %q", args[0])
+		refused := before.On && client.Refused(err, admin.CodeRefused)
+		s.AlreadySo(refused && lacksHold(ctx, s, before, args[0]), "there is no hold %q", args[0])
 		return s.PrintDone(done, err)
 	})
+}
+
+// lacksHold reports whether no series of the cluster has the named hold. It returns false if it can't find out.
+func lacksHold(ctx context.Context, s *client.Session, st backups.Status, name string) bool {
+	for _, e := range st.Earlier {
+		if e.Kept == "" { // st.Holds has the holds of this series
+			continue
+		}
+		l, err := backups.Client{Admin: s.Reader(), Series: e.Series}.List(ctx, s.RequestTimeout())
+		if err != nil || slices.ContainsFunc(l.Holds, func(h backups.ListedHold) bool { return h.Name == name }) {
+			return false
+		}
+	}
+	return !slices.ContainsFunc(st.Holds, func(h archive.Hold) bool { return h.Name == name })
 }
