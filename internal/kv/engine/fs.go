@@ -7,8 +7,6 @@ import (
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-
-	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // engineFS is the file system of one database. If the disk is full, its operations
@@ -224,11 +222,12 @@ func (f engineFile) Sync() error {
 // failures have other error numbers.
 func (f engineFile) SyncData() error { return f.sync(func() error { return repeat(f.File.SyncData) }) }
 
-// SyncTo implements vfs.File. It only starts the writes early, so a file system need not support it: Sync follows.
+// SyncTo implements vfs.File. It only starts the writes early, so a sandbox or a file system may refuse it: Sync
+// follows. Any other error counts, because it may report a lost write, which Linux doesn't report to Sync again.
 func (f engineFile) SyncTo(length int64) (full bool, err error) {
 	err = f.sync(func() error {
 		return repeat(func() error {
-			if full, err = f.File.SyncTo(length); fsys.IsUnsupported(err) {
+			if full, err = f.File.SyncTo(length); errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EPERM) {
 				return nil
 			}
 			return err

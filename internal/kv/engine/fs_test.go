@@ -45,6 +45,24 @@ func TestInterruptedSystemCalls(t *testing.T) {
 	}
 }
 
+// Outside ext4, SyncTo is fdatasync, and NFS reports a lost write as EACCES.
+func TestEarlySyncMayBeRefusedButNotFail(t *testing.T) {
+	for errno, fails := range map[syscall.Errno]bool{syscall.EPERM: false, syscall.ENOTSUP: false, syscall.EACCES: true} {
+		e := New(Options{Logger: slog.New(slog.DiscardHandler)})
+		f := engineFile{File: failingSyncTo{err: errno}, fs: engineFS{e: e, dir: "db", d: new(Database)}, name: "snapshot/1.sst"}
+		if _, err := f.SyncTo(1); (err != nil) != fails {
+			t.Errorf("after %q, SyncTo returned %v", errno, err)
+		}
+	}
+}
+
+type failingSyncTo struct {
+	vfs.File
+	err error
+}
+
+func (f failingSyncTo) SyncTo(int64) (bool, error) { return false, f.err }
+
 // A read that succeeds may be that of a request, so only a read that fails is delayed.
 func TestFailedReadPausesAfterFailedJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
