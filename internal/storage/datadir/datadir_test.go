@@ -61,8 +61,6 @@ func TestIdentityStaysEpochGrows(t *testing.T) {
 	}
 }
 
-// Each boot has a word of its own, those of some boots before it with it; a
-// copy goes its own way.
 func TestFileSystemThatCannotSyncDirectoriesIsRefused(t *testing.T) {
 	fs := crashfs.New()
 	fs.SetHook(func(op crashfs.Op) error {
@@ -81,6 +79,8 @@ func TestFileSystemThatCannotSyncDirectoriesIsRefused(t *testing.T) {
 	}
 }
 
+// Each boot has a word of its own, those of some boots before it with it; a
+// copy goes its own way.
 func TestBoots(t *testing.T) {
 	fs := crashfs.New()
 	var was []string

@@ -50,6 +50,21 @@ func TestAFailedSyncAfterARemovalFailsTheLog(t *testing.T) {
 	}
 }
 
+// The log may be on another file system than the data directory.
+func TestLogNeedsADirectoryThatCanBeSynced(t *testing.T) {
+	fs := crashfs.New()
+	must(t, fs.MkdirAll("/log", 0o700))
+	fs.SetHook(func(op crashfs.Op) error {
+		if op.Kind == crashfs.Sync && op.Name == "/log" {
+			return syscall.EINVAL
+		}
+		return nil
+	})
+	if _, err := Open("/log", Options{FS: fs}); !errors.Is(err, syscall.EINVAL) {
+		t.Errorf("Open returned %v", err)
+	}
+}
+
 func TestASegmentIsNotTruncatedDuringARead(t *testing.T) {
 	l := withTwoSegments(t, t.TempDir(), Options{CacheBytes: 1}, 300<<10)
 	r, out, err := l.planRead(1, 11, math.MaxUint64)

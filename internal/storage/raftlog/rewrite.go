@@ -55,7 +55,7 @@ func (r *Remains) Rewrite(number uint32, mark Mark, last uint64, hard *raftpb.Ha
 		err = fs.Rename(path+tmpSuffix, path)
 	}
 	if err == nil {
-		err = fsys.SyncDir(fs, r.log.dir)
+		err = fsys.MustSyncDir(fs, r.log.dir)
 	}
 	if err != nil {
 		_ = fs.Remove(path + tmpSuffix)

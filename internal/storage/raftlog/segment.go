@@ -278,7 +278,7 @@ func (l *Log) createFile(path string, content []byte) (f fsys.File, err error) {
 	}
 	// Sync the directory now. Appends sync only the file, so a crash could otherwise lose the whole file.
 	if err == nil {
-		err = fsys.SyncDir(fs, l.dir)
+		err = fsys.MustSyncDir(fs, l.dir)
 	}
 	if err != nil {
 		_ = f.Close()
