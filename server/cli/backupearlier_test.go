@@ -135,6 +135,28 @@ func TestAnEarlierSeriesExpiresLateAndSparesItsHolds(t *testing.T) {
 	})
 }
 
+// A copied data directory with force-new is a common way to a test cluster, and its backups resume by themselves.
+func TestARecoveredCopyLeavesTheSeriesOfTheOriginalAlone(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		to, dir, clone := t.TempDir(), filepath.Join(t.TempDir(), "n1"), filepath.Join(t.TempDir(), "n1")
+		o := &backupUser{TB: t}
+		stop := o.start(dir)
+		o.try(cmdline.ExitOK, "backup set --max-loss 2s --keep 20s --grace 0s --to "+to)
+		o.try(cmdline.ExitOK, "put /a original")
+		o.try(cmdline.ExitOK, "backup now")
+		series := o.backupStatus().Series
+		stop()
+		if err := os.CopyFS(clone, os.DirFS(dir)); err != nil {
+			t.Fatal(err)
+		}
+		o.recover(clone)
+		o.work(2 * time.Minute)
+		o.try(cmdline.ExitOK, "backup status", series+", which is not pruned: another copy")
+		o.try(cmdline.ExitOK, "backup verify --from "+filepath.Join(to, series))
+	})
+}
+
 // A restored cluster can't tell whether the original is lost or only paused.
 func TestARestoredClusterLeavesTheSeriesOfTheOriginalAlone(t *testing.T) {
 	t.Parallel()

@@ -49,7 +49,8 @@ func (s *backups) ownDisk() diskID {
 // directory. If all recorded directories have been replaced by copies, it starts a new backup series, so that the clone
 // doesn't write into the backups of the original.
 func (u *uploader) checkDisks(ctx context.Context) error {
-	known, members := u.current().Disks, u.Node.Status()
+	st := u.current()
+	known, members := st.Disks, u.Node.Status()
 	disks := map[cluster.NodeID]diskID{}
 	for _, m := range withoutRemote(members.Members, members.Policy) {
 		asking, cancel := context.WithTimeout(ctx, u.ElectionTimeout/2)
@@ -66,7 +67,9 @@ func (u *uploader) checkDisks(ctx context.Context) error {
 			originals++
 		}
 	}
-	if copies > 0 && originals == 0 {
+	// A clone that was just recovered has a new series already. It must only leave the original's series alone.
+	cloned, justRecovered := copies > 0 && originals == 0, st.Cause == archive.Recovered && len(st.Writers) == 0
+	if cloned && !justRecovered {
 		return u.leaveSeries(ctx, "this cluster runs on copies of the data directories that wrote it")
 	}
 	for _, m := range members.Members {
@@ -74,7 +77,11 @@ func (u *uploader) checkDisks(ctx context.Context) error {
 			disks[m.ID] = old
 		}
 	}
-	return u.update(ctx, func(e *edit) { e.Disks = disks })
+	return u.update(ctx, func(e *edit) {
+		if e.Disks = disks; cloned {
+			e.Cause = archive.Copied
+		}
+	})
 }
 
 // checkWriters moves to a new backup folder if a clone of this cluster has written to the current one, s.

@@ -175,6 +175,7 @@ func (r *backupRecord) startSeries(name string, st *cluster.Status, now time.Tim
 		next.Earlier = r.Earlier
 	case r.Owner != ownerOf(st):
 		cause, next.Previous, next.Earlier = archive.Recovered, cmp.Or(r.Previous, r.Series), r.Earlier
+		next.Disks = r.Disks                    // the recovery may have run on copies; see checkDisks
 		if r.Series != "" && r.Previous == "" { // its catalog may lack the newest hold
 			next.Earlier = append([]Earlier{{Series: r.Series, Holds: mergeHolds(r.Series, r.Holds, nil)}}, r.Earlier...)
 		}
