@@ -68,12 +68,19 @@ func IsEtcdSetting(flags *pflag.FlagSet, name string) bool {
 // sourceAnnotation is the key of a flag's annotation that holds the result of [Source].
 const sourceAnnotation = "source"
 
+const variableSource = "the environment variable "
+
 // Source returns where the value of a flag came from, for messages. Call it after [Load].
 func Source(flags *pflag.FlagSet, name string) string {
 	if source := flags.Lookup(name).Annotations[sourceAnnotation]; len(source) > 0 {
 		return source[0]
 	}
 	return "the flag --" + name
+}
+
+// FromEnvironment reports whether [Load] has set a flag from its environment variable.
+func FromEnvironment(flags *pflag.FlagSet, name string) bool {
+	return Source(flags, name) == variableSource+Variable(name)
 }
 
 // nullAnnotation is the key of a flag's annotation that holds the result of [NullText].
@@ -108,7 +115,7 @@ func loadEnvironment(flags *pflag.FlagSet, env map[string]string) (warnings []st
 					variable, Variable(similar)))
 			}
 		case f != nil && !f.Changed && env[variable] != "":
-			_ = flags.SetAnnotation(name, sourceAnnotation, []string{"the environment variable " + variable}) // the flag exists
+			_ = flags.SetAnnotation(name, sourceAnnotation, []string{variableSource + variable}) // the flag exists
 			if err := flags.Set(name, oneLine(f, env[variable])); err != nil {
 				errs = append(errs, fmt.Errorf("environment variable %s=%q: %w", variable, env[variable], ValueError(err)))
 			}

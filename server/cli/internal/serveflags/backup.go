@@ -2,6 +2,7 @@ package serveflags
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -68,7 +69,8 @@ func (f *Flags) checkBackup() error {
 	var given []string
 	f.set.Visit(func(flag *pflag.Flag) {
 		describesAllowed := len(f.Server.Backup.Allow) > 0 && strings.HasPrefix(flag.Name, "backup-s3-")
-		if strings.HasPrefix(flag.Name, "backup-") && flag.Name != "backup-to" && flag.Name != "backup-allow" && !describesAllowed {
+		needsTarget := !slices.Contains([]string{"backup-to", "backup-allow", "backup-identity"}, flag.Name) && !describesAllowed
+		if strings.HasPrefix(flag.Name, "backup-") && needsTarget {
 			given = append(given, wording.OwnFlag(flag.Name))
 		}
 	})

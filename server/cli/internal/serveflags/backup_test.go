@@ -83,6 +83,14 @@ func TestBackupSettingsNeedATarget(t *testing.T) {
 	}
 }
 
+// The manual exports the variable for `muster restore`, and the operator then starts a member in the same shell.
+func TestExportedBackupIdentityDoesNotStopAMember(t *testing.T) {
+	b, err := loadBackup(t, nil, map[string]string{config.Variable("backup-identity"): "backup.key"}, "")
+	if err != nil || b.Identities != nil {
+		t.Errorf("the identities are %q, and the error is %v", b.Identities, err)
+	}
+}
+
 func TestWrongBackupSettingsAreRefused(t *testing.T) {
 	for _, bad := range []string{
 		"--backup-every=0", "--backup-every=0s", "--backup-every=off", "--backup-every=-1h", "--backup-every=60",

@@ -343,6 +343,9 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 	if cfg.Backup.AutoRestore && (!f.set.Changed("cluster") || f.EtcdFlags && n.Cluster == "etcd-cluster") { // a default
 		n.Cluster = "" // the server then says that it needs a name
 	}
+	if !cfg.Backup.AutoRestore && config.FromEnvironment(f.set, "backup-identity") {
+		cfg.Backup.Identities = nil // the variable is meant for the commands that read backups
+	}
 	err := f.checkBackup()
 	if err != nil {
 		return cfg, err
