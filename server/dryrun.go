@@ -9,13 +9,19 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/private"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // dryRunNetwork is the network of a dry run. It returns the errors that listening would return, but doesn't listen.
-// An address that another process uses is no error, because that process may be the running member.
-type dryRunNetwork struct{ taken []*net.TCPAddr }
+type dryRunNetwork struct {
+	node  *muster.Config
+	taken []*net.TCPAddr
+}
 
 func (*dryRunNetwork) IsTCP() bool { return true }
 
@@ -34,13 +40,22 @@ func (n *dryRunNetwork) Listen(addr string) (net.Listener, error) {
 	}) {
 		err = address.ErrInUse
 	} else if err = tryBind(a); errors.Is(err, address.ErrInUse) {
-		err = nil
+		err = n.checkInUse(err)
 	}
 	if err != nil {
 		return nil, &net.OpError{Op: "listen", Net: "tcp", Addr: a, Err: os.NewSyscallError("bind", err)}
 	}
 	n.taken = append(n.taken, a)
 	return dryRunListener{a}, nil
+}
+
+// checkInUse returns nil if the process that uses an address may be the running member, or the etcd whose data a start
+// would import. With an empty data directory it is neither, and a restart would replace that process by a new node.
+func (n *dryRunNetwork) checkInUse(err error) error {
+	if private.Options(n.node).NewData || recovery.StoredName(n.node.DataDir) != "" {
+		return nil
+	}
+	return wording.Errorf("%w; if this member listens there, {--data-dir} is wrong, because %s has no member's data", err, n.node.DataDir)
 }
 
 // tryBind binds a socket to a, and closes it. That fails if a is no address of this machine, or needs a privilege.

@@ -108,7 +108,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cfg = cfg.withDefaults()
 	dryRun := private.Options(&cfg.Node).DryRun
 	if dryRun {
-		network := new(dryRunNetwork)
+		network := &dryRunNetwork{node: &cfg.Node}
 		cfg.Node.Network, private.Options(&cfg.Node).ClientNetwork = network, network
 	}
 	if err := cfg.validate(); err != nil {

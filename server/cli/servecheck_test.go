@@ -93,6 +93,35 @@ func TestCheckRefusesWhatAStartRefuses(t *testing.T) {
 	}
 }
 
+// A start accepts these settings, but the member would leave its cluster, or could not rejoin it.
+func TestCheckRefusesSettingsThatDoNotFitTheRunningMember(t *testing.T) {
+	client, token := nobody(t), muster.NewToken(0)
+	base := []string{"--single", "--data-dir", t.TempDir(), "--listen", "http://" + client, "--peer-listen", nobody(t), "--token", token}
+	expect := func(want cmdline.ExitCode, message string, args ...string) {
+		t.Helper()
+		code, _, stderr := runMuster(nil, slices.Concat([]string{"serve", "--check"}, base, args)...)
+		if code != want || !strings.Contains(stderr, message) {
+			t.Errorf("%q: exit code %d, want %d and %q:\n%s", args, code, want, message, stderr)
+		}
+	}
+	s := startServe(t, client, base...)
+	awaitOutput(t, "valid", "token", "list", "--endpoint", "http://"+client, "--token", token)
+	expect(cmdline.ExitOK, "")
+	expect(cmdline.ExitUsage, `named "muster"`, "--cluster", "prod")
+	expect(cmdline.ExitUsage, "unknown to this member's cluster", "--token", muster.NewToken(0))
+	expect(cmdline.ExitUsage, "--data-dir is wrong", "--data-dir", t.TempDir())
+	s.signals <- os.Interrupt
+	s.wait()
+
+	// After a rename, the new name is the right one.
+	s = startServe(t, client, slices.Concat(base, []string{"--cluster", "prod"})...)
+	awaitOutput(t, "written", "put", "key", "value", "--endpoint", client)
+	expect(cmdline.ExitOK, "", "--cluster", "prod")
+	expect(cmdline.ExitUsage, `named "prod"`)
+	s.signals <- os.Interrupt
+	s.wait()
+}
+
 func TestCheckCreatesNothing(t *testing.T) {
 	dir := t.TempDir()
 	in := func(name string) string { return filepath.Join(dir, name) }

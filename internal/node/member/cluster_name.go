@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // This file lets a node run under a cluster name that differs from the configured one. See
@@ -24,6 +25,26 @@ func (s *State) ClusterName() string {
 	}
 	g, _ := wire.DecodeGenesis(s.Genesis) // without a record, the name is empty
 	return g.Cluster
+}
+
+// recordClusterName stores the configured cluster name if the operator has changed it. Call it when the member has a
+// leader, which shows that a quorum uses the new name.
+func (m *Member) recordClusterName() {
+	if stored := m.state.ClusterName(); stored != "" && stored != m.cfg.Cluster && !m.failed {
+		next := m.state
+		next.Cluster = m.cfg.Cluster
+		m.save(next)
+	}
+}
+
+// checkClusterName returns [ErrConfig] if the configured cluster name is not the one with which the member last ran. A
+// start accepts it, because the operator may have renamed the cluster on all members.
+func (m *Member) checkClusterName() error {
+	if stored := m.state.ClusterName(); stored != "" && stored != m.cfg.Cluster {
+		return wording.Errorf("%w: {--cluster} is %q, but this member's cluster is named %q, so the other members would refuse it; "+
+			"to rename the cluster, restart all members without this check", ErrConfig, m.cfg.Cluster, stored)
+	}
+	return nil
 }
 
 // invitation returns the cluster name that the peer should adopt in order to join, or "" if the peer is not expected.

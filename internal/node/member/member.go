@@ -174,8 +174,8 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 	return m, nil
 }
 
-// Check returns the error with which [New] or the founding would refuse cfg. It changes nothing, and reads only
-// cfg.Disk.State and cfg.Disk.Pin. A node that may found a cluster is checked as if it found none to join.
+// Check returns the error with which [New], the founding or the other members would refuse cfg. It changes nothing, and
+// reads only cfg.Disk.State and cfg.Disk.Pin. A node that may found a cluster is checked as if it found none to join.
 func Check(cfg Config) error {
 	m := assemble(cfg, cfg.Disk, nil)
 	if _, err := m.disk.State.LoadState(&m.state); err != nil {
@@ -185,7 +185,7 @@ func Check(cfg Config) error {
 	case err != nil:
 		return err
 	case m.state.isMember():
-		return m.checkClosedPorts()
+		return cmp.Or(m.checkClosedPorts(), m.checkClusterName())
 	case m.state.Restored != nil:
 		return m.checkRestoredPorts()
 	case cfg.Mode != formation.JoinOnly && !cfg.Existing && m.pin.saved == Pin{} && m.state.Stage != wire.Accepted &&
@@ -418,6 +418,9 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 	}
 	for i, e := range eff.Events {
 		eff.Events[i] = m.withLeaderName(e)
+		if l, ok := e.(event.LeaderChanged); ok && l.Leader != 0 {
+			m.recordClusterName()
+		}
 	}
 	m.emit(eff.Events...)
 	if eff.TakeSnapshot {

@@ -43,8 +43,8 @@ type StateStore interface {
 // State is the stored state of a node.
 type State struct {
 	formation.Durable
-	// Cluster is the name of the member's cluster. It is saved only if the node is configured to remember that name;
-	// see [State.ClusterName].
+	// Cluster is the name of the member's cluster. It is saved only if the node is configured to remember that name, or
+	// the name has changed; see [State.ClusterName].
 	Cluster string `json:"cluster_name,omitempty"`
 	// StartedNew records the founding mode, such as Single, if the node was first started with startup.StateNew. The
 	// node can then finish founding the cluster even if it is restarted with startup.StateExisting.
