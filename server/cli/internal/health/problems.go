@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
@@ -38,7 +39,7 @@ type Verdict struct {
 
 // Unchecked returns the verdict of a check that has failed with err.
 func Unchecked(err error) Verdict {
-	return Verdict{Problems: []Problem{{Reason: diagnose.NotChecked(err)}}}
+	return Verdict{Problems: []Problem{{Reason: diagnose.NotChecked(errors.New(strings.ReplaceAll(err.Error(), "\n", "; ")))}}}
 }
 
 // unfinished lists the codes that aren't critical, but show that a member is still missing or awaits its role.
