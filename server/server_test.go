@@ -436,7 +436,7 @@ func TestWhyAndStatusBeforeMembership(t *testing.T) {
 		r.node.set(func(st *cluster.Status) {
 			*st = cluster.Status{Self: cluster.Member{ID: 1, Name: "a"}, Cluster: "test", Stage: "blank", State: "forming"}
 		})
-		r.node.setWhy(event.Reason{Code: "seed_unreachable", Text: "waiting for seed c", WayOut: "start c"})
+		r.node.setWhy(event.Reason{Code: "seed_unreachable", Severity: event.Critical, Text: "waiting for seed c", WayOut: "start c"})
 		var why admin.WhyAnswer
 		if code, body := r.do(t, "GET", "/v1/why"); code != 200 || json.Unmarshal([]byte(body), &why) != nil || !slices.Equal(why.Reasons, r.node.Why()) || why.Stage != "blank" {
 			t.Errorf("why: %d %s", code, body)

@@ -63,7 +63,7 @@ Then:  3 voters (3 up, quorum 2), 1 learner: 1 more voter may fail
 
 The cluster would wait for:
 
-  - b doesn't answer
+  - b doesn't answer [critical]
       way out: start it
 `
 	if code != cmdline.ExitOK || out != want {
@@ -74,7 +74,7 @@ The cluster would wait for:
 		t.Errorf("%s\nwant\n%s", out, want)
 	}
 	_, out, _ = runMuster(nil, "plan", "--if", "remove a", "--endpoint", e)
-	if want := "If:    remove a\nNow:   3 voters (1 up, quorum 2), 0 learners: too few voters are up\n\nThis would be refused:\n\n  - too few would be left\n      way out: add a member first\n"; out != want {
+	if want := "If:    remove a\nNow:   3 voters (1 up, quorum 2), 0 learners: too few voters are up\n\nThis would be refused:\n\n  - too few would be left [info]\n      way out: add a member first\n"; out != want {
 		t.Errorf("%s\nwant\n%s", out, want)
 	}
 	if _, out, _ = runMuster(nil, "plan", "--if", "fail b", "--output", "json", "--endpoint", e); !strings.Contains(out, `"survives": 1`) {

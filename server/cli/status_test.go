@@ -107,9 +107,9 @@ func TestWhyOnANodeThatWaits(t *testing.T) {
 	})
 	want := "a at " + e + ` is in no cluster yet (its cluster name is "c").
 
-  - waiting for seed c: no answer
+  - waiting for seed c: no answer [critical]
       way out: start c
-  - b can't reach a
+  - b can't reach a [critical]
 `
 	for _, command := range []string{"why", "status", "members"} {
 		if code, out, stderr := runMuster(nil, command, "--endpoint", e); code != cmdline.ExitOK || out != want {
@@ -123,13 +123,13 @@ func TestWhyOnANodeThatWaits(t *testing.T) {
 
 func TestWhyOnAMemberThatWaitsForNothing(t *testing.T) {
 	e := answering(t, map[string]string{"GET /v1/why?cluster=1": `{"node":"a","cluster":"c","cluster_id":"00000000000000090000000000000000","stage":"member","state":"follower","reasons":[],
-"leader":"b","leader_reasons":[{"text":"d is on standby"}]}`})
+"leader":"b","leader_reasons":[{"code":"standby","text":"d is on standby"}]}`})
 	want := "a at " + e + ` is a member of "c" (00000000000000090000000000000000), now follower.
 It waits for nothing.
 
 The leader, b, says:
 
-  - d is on standby
+  - d is on standby [info]
 `
 	if _, out, stderr := runMuster(nil, "why", "--endpoint", e); out != want {
 		t.Errorf("%s%s\nwant\n%s", out, stderr, want)

@@ -28,7 +28,8 @@ func (w *world) verdict(at, args string) (exit cmdline.ExitCode, codes []string)
 	cmd := clustercmd.Check(p)
 	cmd.SilenceErrors, cmd.SilenceUsage = true, true
 	cmd.SetArgs(strings.Fields("--output json " + args))
-	if exit = cmdline.ExitCodeOf(cmd.ExecuteContext(w.t.Context())); exit == cmdline.ExitUsage {
+	err := cmd.ExecuteContext(w.t.Context())
+	if exit = cmdline.ExitCodeOf(cmdline.PrinterOf(cmd.Flags()).Finish(err)); exit == cmdline.ExitUsage {
 		return exit, nil
 	}
 	w.t.Logf("muster check %s at %s: %s", args, at, &out)
