@@ -28,7 +28,8 @@ COMMAND gets the variables ETCD_LOCK_KEY and ETCD_LOCK_REV, and can't read from 
 
 The work ends with the lock. When COMMAND exits, the processes that it has left get SIGTERM, and
 then SIGKILL. So does COMMAND, shortly before a lock expires that can't be renewed. If somebody
-deletes the lock or kills muster, all get SIGKILL at once. After a lost lock, the exit code is 4.`,
+deletes the lock or kills muster, all get SIGKILL at once. After a lost lock, the exit code is 4.
+A second process, lock-guard, ends them; don't kill it together with muster.`,
 		Example: "  muster lock backup -- rsync -a /data/ /backup/",
 		Args:    cobra.MinimumNArgs(1),
 	}
