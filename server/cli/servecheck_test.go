@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
@@ -105,7 +106,10 @@ func TestCheckRefusesSettingsThatDoNotFitTheRunningMember(t *testing.T) {
 		}
 	}
 	s := startServe(t, client, base...)
-	awaitOutput(t, "valid", "token", "list", "--endpoint", "http://"+client, "--token", token)
+	eventually.True(t, "the cluster knows its token", func() bool {
+		_, out, _ := runMuster([]string{"MUSTER_TOKEN=" + token}, "token", "list", "--endpoint", "http://"+client)
+		return strings.Contains(out, "valid")
+	})
 	expect(cmdline.ExitOK, "")
 	expect(cmdline.ExitUsage, `named "muster"`, "--cluster", "prod")
 	expect(cmdline.ExitUsage, "unknown to this member's cluster", "--token", muster.NewToken(0))
