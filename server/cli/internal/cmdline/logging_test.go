@@ -34,7 +34,7 @@ func TestOpen(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !strings.HasPrefix(string(written), "before\n") || string(written) != "before\n"+stderr.String() || stdout.String() != stderr.String() || strings.Count(stderr.String(), "\n") != 2 {
-		t.Errorf("file %q, stdout %q, stderr %q", written, "", &stdout, &stderr)
+		t.Errorf("file %q, stdout %q, stderr %q", written, &stdout, &stderr)
 	}
 	for _, outputs := range [][]string{nil, {"stderr", filepath.Join(file, "below")}} {
 		if _, _, err := OpenLog(outputs, "", &stdout, &stderr); err == nil || !strings.Contains(err.Error(), "--log-outputs") {
