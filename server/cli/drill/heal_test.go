@@ -98,7 +98,7 @@ func (e *episode) checkHealthy(ctx context.Context) error {
 			return fmt.Errorf("put at %s: %w", m.Name, err)
 		}
 	}
-	return errors.Join(e.awaitRecord(ctx), e.checkVotes(), e.check(ctx, e.leader()))
+	return errors.Join(e.awaitRecord(ctx), e.checkVotes(), e.checkWhole(ctx))
 }
 
 // awaitRecord waits until the watches have delivered all revisions that the clients have heard of.

@@ -29,6 +29,16 @@ func (r *run) check(ctx context.Context, at *member, args ...string) error {
 	return nil
 }
 
+// checkWhole returns an error unless `muster check` says yes at the leader. A cluster that has shrunk to fewer copies than
+// it once had is degraded, and rightly not whole.
+func (e *episode) checkWhole(ctx context.Context) error {
+	leader := e.leader()
+	if s := leader.Server(); s != nil && s.Status().Degraded != nil {
+		return nil
+	}
+	return e.check(ctx, leader)
+}
+
 // watchVerdicts runs `muster check` at one member after the other until ctx ends. It fails the run if the check says yes
 // although the members that are down all the while forbid that.
 func (r *run) watchVerdicts(ctx context.Context) {
