@@ -2,7 +2,7 @@ package reasoncode
 
 import "strings"
 
-// The values of event.Severity, which describes them.
+// These are the values of event.Severity. Package event documents their meaning.
 const (
 	Info     = "info"
 	Warning  = "warning"

@@ -17,7 +17,7 @@ const stubbornWork = `
 echo $$ >>$0; echo guard $PPID held
 until [ -e $0.exit ]; do sleep 0.1; done; exit 7`
 
-// However a holder ends, none of its processes is left when the next holder begins.
+// All processes of a holder end before the next holder gets the lock, whether the holder exits, is killed or freezes.
 func TestWorkEndsBeforeTheNextHolderOfItsLockBegins(t *testing.T) {
 	t.Parallel()
 	m := startSingle(t, "a")

@@ -12,7 +12,7 @@ import (
 // quorumPath is the route that makes a linearizable read.
 const quorumPath = "/readyz/linearizable_read"
 
-// Current calls read once the member has applied all committed changes, for a route that would otherwise respond from
+// Current waits until the member has applied all committed changes, and then calls read, which would otherwise return
 // an outdated state. If the member can't catch up at once, Current calls read anyway, because some changes are allowed
 // while the cluster refuses writes. So the caller must still send its change, which fails without a quorum.
 func (c *Client) Current[T any](ctx context.Context, read func(context.Context) (T, error)) (T, error) {
@@ -29,8 +29,8 @@ func (c *Client) Current[T any](ctx context.Context, read func(context.Context) 
 	return c.WithTimeout(ctx, read)
 }
 
-// Compare returns the result of change. It calls read before and after that, and passes the text already to
-// [cmdline.Printer.AlreadySo] if both states are equal. read must be linearizable.
+// Compare calls change and returns its result. It reads the state before and after the call. If the two states are
+// equal, it reports that nothing was changed, with the message in the argument already. read must be linearizable.
 func (s *Session) Compare[State, Result any](
 	ctx context.Context, read func(context.Context) (State, error), change func(context.Context) (Result, error), already string,
 ) (result Result, _ error) {

@@ -187,7 +187,7 @@ func (ws *watchStream) sendPart(resp *pb.WatchResponse, ids []int64, held *budge
 		return ws.sendCharged(ws.stream, held.Account(), m, int64(proto.Size(m)+len(m.Events)*kv.WatchEventBytes))
 	}
 	for _, id := range ids {
-		// A relay still reads the response after it was sent.
+		// Copy the header, because an in-process receiver may still read it when it is reused for the next response.
 		own := &pb.WatchResponse{Header: proto.CloneOf(resp.Header), WatchId: id, Events: resp.Events, Fragment: resp.Fragment}
 		var err error
 		if ws.wantsFragments(id, resp) {
