@@ -75,7 +75,7 @@ func dismissCommand(p *cmdline.Process) *cobra.Command {
 			return countProblems(st, reasoncode.BackupDamaged), err
 		}
 		done, err := s.Compare(ctx, reports, s.Backups().Dismiss, "")
-		s.AlreadySo(s.Unchanged, "%s", done.Done) // the member says whether a lost hold is still reported
+		s.AlreadySo(s.Unchanged, "%s", done.Done) // the member's message says whether a lost hold is still reported
 		return s.PrintDone(done, err)
 	})
 }

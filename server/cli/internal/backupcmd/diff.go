@@ -34,7 +34,7 @@ type diffSide struct {
 	Live     bool      `json:"live,omitempty"` // the state is read from the running cluster
 
 	moment archive.Moment
-	period int // see Source.use
+	period int // index in Source.periods
 	state  undo.State
 }
 

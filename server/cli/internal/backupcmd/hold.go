@@ -71,8 +71,8 @@ func findHold(ctx context.Context, s *client.Session, name string) (*archive.Hol
 	return nil, err
 }
 
-// backUpForHold takes a full backup for a hold, which is a named restore point that doesn't expire. old is the hold that
-// has the name now, or nil. If keys have changed since old, the hold would be refused, so no backup is taken.
+// backUpForHold takes a full backup for a hold, which is a named restore point that doesn't expire. old is the existing
+// hold of that name, or nil. If keys have changed since old, it returns an error and takes no backup.
 func backUpForHold(ctx context.Context, p *cmdline.Process, s *client.Session, old *archive.Hold) error {
 	if old != nil {
 		conn := s.Conn()
@@ -111,7 +111,7 @@ func releaseCommand(p *cmdline.Process) *cobra.Command {
 // lacksHold reports whether no series of the cluster has the named hold. It returns false if it can't find out.
 func lacksHold(ctx context.Context, s *client.Session, st backups.Status, name string) bool {
 	for _, e := range st.Earlier {
-		if e.Kept == "" { // st.Holds has the holds of this series
+		if e.Kept == "" { // the cluster manages this series, so st.Holds includes its holds
 			continue
 		}
 		l, err := backups.Client{Admin: s.Reader(), Series: e.Series}.List(ctx, s.RequestTimeout())

@@ -25,7 +25,7 @@ type logRun struct {
 	prefix, since, until string
 	all, showAll         bool
 	options              archive.LogOptions
-	first, last          int // the series of --since and --until; see Source.use
+	first, last          int // indexes in Source.periods of the series of --since and --until
 
 	suggester  undo.Suggester
 	changes    int64           // number of changes that were listed
@@ -195,7 +195,7 @@ type loggedChange struct {
 }
 
 func (l *logRun) printEvent(e archive.Event) error {
-	if !l.source.isReused(e.Revision - 1) { // no revision selects the state before such a change
+	if !l.source.isReused(e.Revision - 1) { // otherwise no revision selects the state before this change
 		l.suggester.Add(e)
 	}
 	l.changes += e.Count

@@ -63,7 +63,7 @@ Using --separate-directories or --s3-path-style=false
 		if err != nil {
 			return err
 		}
-		// The request also takes the settings over from the members' configuration, and its choice of encryption may end a problem.
+		// Equal settings are a change if they replace configured ones, or if --encrypt-to may end a problem.
 		resolves := st.Configured || cmd.Flags().Changed("encrypt-to") && len(st.Problems) > 0
 		s.AlreadySo(st.On && !resolves && change.Settings.Equal(st.Settings), "backups have these settings already")
 		result := setResult{previous: st.Settings, dryRun: *dryRun}

@@ -43,7 +43,7 @@ newest snapshot. Later commands are in the log, and are not in the output.`,
 			})
 		},
 	}
-	cmdline.NewPrinter(p.Out, cmd.Flags()) // for errors: the state is JSON in any case
+	cmdline.NewPrinter(p.Out, cmd.Flags()) // --output affects only errors; the state is always JSON
 	return cmd
 }
 

@@ -203,11 +203,11 @@ func (b *Source) openCluster(ctx context.Context, s *client.Session) error {
 	b.Series, b.periods = nil, []period{current}
 	for _, e := range st.Earlier {
 		p, err := read(e.Series)
-		if err != nil { // the current series is useful without it
+		if err != nil { // go on with the series that were read so far
 			b.warn(fmt.Errorf("the earlier series %s can't be read: %w", e.Series, err))
 			break
 		}
-		p.end = cmp.Or(e.End, p.series.End()) // the uploader has not recorded the end just after a recovery
+		p.end = cmp.Or(e.End, p.series.End()) // just after a recovery, the uploader has not yet recorded the end
 		b.periods = append(b.periods, p)
 	}
 	return nil

@@ -23,14 +23,14 @@ type period struct {
 // use makes b read the series b.periods[i].
 func (b *Source) use(i int) {
 	if b.Series != nil {
-		b.periods[b.used].series = b.Series // it may have been listed again
+		b.periods[b.used].series = b.Series // b.Series may be a newer listing
 	}
 	p := b.periods[i]
 	b.used, b.Name, b.Target, b.Series, b.Uploaded = i, p.name, p.target, p.series, p.uploaded
 }
 
-// periodOf returns the index of the series that has a time or a revision. If a recovery has lost a revision and the
-// cluster has used it again, the later one counts.
+// periodOf returns the index of the series that contains the time or revision at. If a revision was lost in a recovery
+// and then used again, periodOf chooses the later series.
 func (b *Source) periodOf(at archive.Moment) (i int) {
 	for ; i+1 < len(b.periods); i++ {
 		end, windows := b.periods[i+1].end, b.periods[i].series.Windows()
@@ -64,13 +64,13 @@ func (b *Source) parseMoment(text string, now time.Time) (at archive.Moment, i i
 	return at, i, err
 }
 
-// isAmbiguous reports whether the selected moment may be in more than one of the series on a target. line has the
-// earlier series of the newest one.
+// isAmbiguous reports whether the selected moment may be in more than one of the series on a target. line lists the
+// series that the newest series continues.
 func (b *Source) isAmbiguous(all []*archive.Series, line []archive.Earlier) bool {
 	if b.Moment == (archive.Moment{}) && b.hold == "" {
 		return false
 	}
-	unrelated, matching := -1, 0 // the newest series is not in line
+	unrelated, matching := -1, 0 // start at -1, because line lacks the newest series
 	for _, s := range all {
 		if !slices.ContainsFunc(line, func(e archive.Earlier) bool { return e.Series == s }) {
 			unrelated++
@@ -82,14 +82,14 @@ func (b *Source) isAmbiguous(all []*archive.Series, line []archive.Earlier) bool
 	return unrelated > 0 || matching > 1 || b.Moment.Seq != 0
 }
 
-// mayRepeat reports whether a later series than the one in use may have the changes at a position too.
+// mayRepeat reports whether a series after the one in use may also contain the changes at the given position.
 func (b *Source) mayRepeat(at journal.Position) bool {
 	return slices.ContainsFunc(b.periods[:b.used], func(p period) bool {
 		return len(p.series.Changes) > 0 && p.series.Changes[0].From.Seq < at.Seq
 	})
 }
 
-// isReused reports whether a revision of the series in use means a state of a later series; see periodOf.
+// isReused reports whether a later series than the one in use has reused the revision; see periodOf.
 func (b *Source) isReused(revision int64) bool {
 	return b.used > 0 && b.periodOf(archive.Moment{Revision: revision}) < b.used
 }

@@ -51,7 +51,7 @@ type Hold struct {
 	Position uint64    `json:"position"` // see Moment.Seq
 	Revision int64     `json:"revision"`
 	Time     time.Time `json:"time"`
-	// Series is set if the restore point is in an earlier series than the cluster's. It is empty in a catalog.
+	// Series is set if the restore point is in an earlier series, not the current one. It is empty in a catalog.
 	Series string `json:"series,omitempty"`
 }
 

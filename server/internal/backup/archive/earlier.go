@@ -14,7 +14,7 @@ import (
 // Cause says why a series has replaced its parent.
 type Cause string
 
-// These are the values of [Cause].
+// The causes.
 const (
 	Restored  Cause = ""         // a new cluster, which may run beside the original; also if the cause is unknown
 	Recovered Cause = "recovery" // the same cluster, after it has lost its quorum
@@ -24,9 +24,9 @@ const (
 // Earlier is a series that a later one continues, directly or through others.
 type Earlier struct {
 	*Series
-	End End // when the series was replaced; if it has continued, the rest is another cluster's
+	End End // the series' end when it was replaced; any later files are another cluster's
 
-	// Foreign says why the later series' cluster must not change this series. It is empty if the cluster may.
+	// Foreign says why the cluster of the later series must not change this series. It is empty if that cluster may.
 	Foreign string
 	// Quiet is how long the series must stay unchanged before its cluster counts as stopped.
 	Quiet time.Duration
@@ -39,7 +39,7 @@ type Earlier struct {
 // Only a recovered cluster may change an earlier series, because the operator has declared the rest of the cluster lost.
 // A restored cluster may be a test, and a silent original may only be paused or cut off from the target.
 func (l Lineage) Earlier(s *Series) (line []Earlier) {
-	var e Earlier // a series inherits the restrictions of the later ones
+	var e Earlier // e.Foreign carries over from each series to its parent
 	for child := s; child.Origin != nil && child.Origin.Parent != "" && len(line) < len(l); child = e.Series {
 		o := child.Origin
 		i := slices.IndexFunc(l, func(p *Series) bool { return p.Name == o.Parent && p.ID() == o.Parent })
@@ -53,7 +53,7 @@ func (l Lineage) Earlier(s *Series) (line []Earlier) {
 		}
 		settings := cmp.Or(e.Origin, o) // release 0.6.0 writes no origin
 		e.End, e.downtime, e.Quiet = end, max(o.Began.Sub(end.Time), 0), settings.IdleQuiet
-		if len(e.Changes) == 0 { // an idle cluster that ships no changes reuses its full backup for the whole window
+		if len(e.Changes) == 0 { // with only full backups, an idle cluster writes nothing for a whole window
 			keep, _ := ParseKeep(settings.Keep)
 			e.Quiet += keep.Window
 		}
@@ -87,8 +87,8 @@ func (l Lineage) hasRival(s *Series) bool {
 
 // Unwanted is like [Series.Unwanted]. now is the time of the newest verified full backup of the later series.
 //
-// The time until the series was replaced doesn't count. Its last state may have writes that the later series lacks, and
-// stays for the longest period.
+// The time from the end of e until its replacement doesn't count toward retention. The last state of e is kept for the
+// policy's longest period, because it may have writes that the later series lacks.
 func (e Earlier) Unwanted(k Keep, now time.Time, holds []Hold) []File {
 	now = now.Add(-e.downtime)
 	return e.unheld(holds, func(s *Series) []File {

@@ -167,7 +167,7 @@ func (s *Series) Unwanted(k Keep, verified string, holds []Hold) []File {
 	return s.unheld(holds, func(s *Series) []File { return s.Expired(k, verified) })
 }
 
-// unheld calls expired with the files of s that are not redundant, and returns those of the result that no hold needs.
+// unheld applies expired to s without its redundant files, and returns the expired files that no hold needs.
 func (s *Series) unheld(holds []Hold, expired func(*Series) []File) []File {
 	redundant, held := s.Redundant(), map[string]bool{}
 	s = s.withMissing().Without(func(name string) bool { return redundant[name] })

@@ -55,7 +55,7 @@ type End struct {
 	Time     time.Time `json:"time"`
 }
 
-// reaches reports whether other is not beyond e.
+// reaches reports whether e is at or after other, in both position and time.
 func (e End) reaches(other End) bool { return other.Seq <= e.Seq && !other.Time.After(e.Time) }
 
 // End returns the newest position and the latest time for which s has a file.

@@ -28,7 +28,7 @@ type Origin struct {
 	// Ancestors has the series that this one replaces: the one that it was restored from, and that one's ancestors.
 	// Each has the end that it had when it was replaced.
 	Ancestors map[string]End `json:"ancestors,omitempty"`
-	// Parent is the series whose data this one continues, and Cause says how. A cluster that began empty has none.
+	// Parent is the series whose data this one continues, and Cause says how. It is empty if the cluster began empty.
 	Parent string    `json:"parent,omitempty"`
 	Cause  Cause     `json:"cause,omitempty"`
 	Began  time.Time `json:"began,omitzero"`

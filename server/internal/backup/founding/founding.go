@@ -150,7 +150,7 @@ type StartEmpty struct {
 // StartedEmpty is the response to a [StartEmpty].
 type StartedEmpty struct {
 	admin.Done
-	Changed bool `json:"changed,omitempty"` // the order was written
+	Changed bool `json:"changed,omitempty"` // the request has written a start-empty file
 }
 
 // serveStartEmpty writes the order that lets the nodes found an empty cluster.

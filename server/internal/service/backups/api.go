@@ -50,7 +50,7 @@ type Status struct {
 	LastFull *Full          `json:"last_full,omitempty"` // the newest verified full backup
 	NextFull time.Time      `json:"next_full,omitzero"`
 	Shipped  *archive.Point `json:"shipped,omitempty"` // the newest state on the target
-	Holds    []archive.Hold `json:"holds,omitempty"`   // also those in earlier series
+	Holds    []archive.Hold `json:"holds,omitempty"`   // including those of earlier series
 	Earlier  []Earlier      `json:"earlier,omitempty"` // the newest first
 	// IdleUntil is set if an idle cluster has skipped uploads. The store has not changed between the last uploaded
 	// backup file and this time, although no file on the backup target says so yet.
@@ -69,7 +69,7 @@ func (st Status) CurrentHolds() []archive.Hold {
 	return slices.DeleteFunc(slices.Clone(st.Holds), func(h archive.Hold) bool { return h.Series != "" })
 }
 
-// Earlier is a series from before a recovery or a restore, which the cluster's series continues.
+// Earlier is a series from before a recovery or a restore. The cluster's current series continues it.
 type Earlier struct {
 	Series    string         `json:"series"`
 	End       archive.End    `json:"end,omitzero"`

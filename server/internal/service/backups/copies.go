@@ -67,7 +67,7 @@ func (u *uploader) checkDisks(ctx context.Context) error {
 			originals++
 		}
 	}
-	// A clone that was just recovered has a new series already. It must only leave the original's series alone.
+	// A clone that was just recovered has a new series already. It only has to leave the original's series unchanged.
 	cloned, justRecovered := copies > 0 && originals == 0, st.Cause == archive.Recovered && len(st.Writers) == 0
 	if cloned && !justRecovered {
 		return u.leaveSeries(ctx, "this cluster runs on copies of the data directories that wrote it")

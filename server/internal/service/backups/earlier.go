@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/server/internal/backup/archive"
 )
 
-// After a recovery, the uploader looks after the earlier series too: it keeps their holds, and deletes their expired
-// files. archive.Lineage.Earlier decides which series it may change. It only reads the others, as after a restore.
+// After a recovery, the uploader manages the earlier series too: it keeps their holds, and deletes their expired files.
+// archive.Lineage.Earlier decides which series the uploader may change. The others, as after a restore, are read-only.
 //
 // The holds and the states of the files stay in the catalog of their own series, where --from and a later recovery find
 // them. The backup record has a copy of the holds, which is ahead of the catalog only after a crash or a recovery.
@@ -34,7 +34,7 @@ func (r *backupRecord) findEarlier(series string) *Earlier {
 	return nil
 }
 
-// mergeHolds returns the holds of both lists, as holds of the named series. An empty name is for a catalog.
+// mergeHolds returns the union of a and b, with Hold.Series set to series. Pass "" for holds that go into a catalog.
 func mergeHolds(series string, a, b []archive.Hold) (all []archive.Hold) {
 	for _, h := range slices.Concat(a, b) {
 		if !slices.ContainsFunc(all, func(other archive.Hold) bool { return sameHold(h, other) }) {
@@ -58,7 +58,7 @@ func (u *uploader) readEarlier(ctx context.Context) ([]archive.Earlier, error) {
 	}
 	for i := range line {
 		e := &line[i]
-		if e.Foreign == "" && unread != nil { // that folder may be a series that continues this one too
+		if e.Foreign == "" && unread != nil { // an unreadable folder may hold another series that continues e
 			e.Foreign = errorText(unread)
 		}
 		if e.Series, err = e.Complete(ctx, u.target); err != nil {
@@ -122,13 +122,14 @@ func (u *uploader) storeEarlierCatalog(ctx context.Context, e archive.Earlier) e
 	if err != nil || slices.EqualFunc(next.Holds, stored.Holds, sameHold) && slices.Equal(expired(next), expired(stored)) {
 		return err
 	}
-	// Keep the ID of the last writer. If its cluster does return, an unknown ID would make it leave its series.
+	// Keep the last writer's ID. If that writer's cluster returns, an unknown ID would make it abandon its series.
 	id := archive.CatalogID{Generation: e.Catalogs[0].Generation + 1, Writer: e.Catalogs[0].Writer}
 	return archive.WriteCatalog(ctx, u.target, e.Name, id, next)
 }
 
-// expireEarlier updates the record of the earlier series. If mayExpire is set, it also applies the retention policy to
-// them, and returns the files that may be deleted now. A failure is only a note, because it harms no backup.
+// expireEarlier updates the backup record's list of earlier series. If mayExpire is set, it also applies the retention
+// policy to them, and returns the files that may be deleted now. An error harms no backup, so it is only recorded in
+// Earlier.Kept.
 func (m *maintainer) expireEarlier(ctx context.Context, mayExpire bool) (due []deletion) {
 	if m.noEarlier.Load() {
 		return nil
@@ -143,11 +144,11 @@ func (m *maintainer) expireEarlier(ctx context.Context, mayExpire bool) (due []d
 		}
 		for i, e := range line {
 			switch {
-			case e.Foreign != "" || m.catalog.uptime() <= e.Quiet: // a running cluster has written by then
+			case e.Foreign != "" || m.catalog.uptime() <= e.Quiet: // a cluster that still used e would write within e.Quiet
 			case len(e.Fulls)+len(e.Changes)+len(e.Catalog.Holds) > 0:
 				due = append(due, m.markEarlier(e, namesOf(e.Unwanted(m.policy.keep, verified.Time, e.Catalog.Holds)))...)
-			case i == len(line)-1: // the origin of any other series leads to an older one
-				e.Catalog = archive.Catalog{} // so that none is stored
+			case i == len(line)-1: // remove only the oldest: the others' origins link to older series
+				e.Catalog = archive.Catalog{} // so that changeEarlier stores no catalog
 				if err := e.Remove(ctx, m.target, m.policy.IsDirectory()); err == nil {
 					m.Log.Info("deleted an earlier series, whose backups have all expired", "series", e.Name)
 					m.passWithin(minPassInterval)
@@ -182,7 +183,7 @@ func (m *maintainer) markEarlier(e archive.Earlier, unwanted map[string]bool) (d
 		case !unwanted[f.Name]:
 			f.Expired = 0
 			continue
-		case f.Expired == 0 || f.Expired > now: // a later mark is in the running time of another series
+		case f.Expired == 0 || f.Expired > now: // a mark in the future was made in another series' running time
 			f.Expired = now
 		}
 		if left := f.Expired + grace - now; left > 0 {
@@ -239,8 +240,8 @@ func (s *backups) releaseEarlier(ctx context.Context, name string) (found bool, 
 	return found, err
 }
 
-// verifyEarlier reads back the files of the earlier series that this cluster looks after, unless they have expired.
-// The result describes that in a sentence, or is empty if there are no such files.
+// verifyEarlier reads back the files of the earlier series that this cluster manages, except for expired files. The
+// result describes that in a sentence, or is empty if there are no such files.
 func (m *maintainer) verifyEarlier(ctx context.Context) (result string, _ error) {
 	line, err := m.readEarlier(ctx)
 	for _, e := range line {

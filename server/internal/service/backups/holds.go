@@ -112,7 +112,7 @@ func (r *backupRecord) addHold(h archive.Hold) error {
 	return err
 }
 
-// checkNewHold returns an error if the name of h holds another restore point, or if there are too many holds.
+// checkNewHold returns an error if another restore point has the name of h, or if there are too many holds.
 func (r *backupRecord) checkNewHold(h archive.Hold) error {
 	switch other, found := r.findHold(h.Name); {
 	case found && (!sameHold(other, h) || other.Series != h.Series):

@@ -114,7 +114,7 @@ type Preview struct {
 	Listed []Listed `json:"full_backups"`
 }
 
-// NewPreview predicts how new settings would affect the backups in s, given the current status st. earlier has the
+// NewPreview predicts how new settings would affect the backups in s, given the current status st. earlier lists the
 // series that s continues. The names of files must be relative to their series.
 func NewPreview(s *archive.Series, earlier []archive.Earlier, st Status, next Settings) (Preview, error) {
 	p := Preview{Listed: []Listed{}}

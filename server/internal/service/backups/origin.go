@@ -32,7 +32,7 @@ func (u *uploader) writeOrigin(ctx context.Context, current bool) error {
 		o.IdleQuiet += idleInterval(st.policy.maxLoss)
 	}
 	if stored != nil && reflect.DeepEqual(*stored, o) {
-		// A new retention must also take effect on a full target. If the write fails, the next pass repeats it.
+		// Ignore a failed write, so that a new retention takes effect even on a full target. The next pass retries.
 		if o.Keep = st.policy.Keep; o.Keep != stored.Keep {
 			_ = archive.WriteOrigin(ctx, u.target, o)
 		}

@@ -92,7 +92,7 @@ type progress struct {
 	Holds     []archive.Hold `json:"holds,omitempty"`
 	LostHolds []string       `json:"lost_holds,omitempty"` // names of the holds that the target can't restore
 	// Earlier lists the series on the target that this one continues, the newest first; see earlier.go. Release 0.6.0
-	// drops the field, and the uploader finds them again.
+	// drops the field, but the uploader then rebuilds it.
 	Earlier []Earlier `json:"earlier,omitempty"`
 	// Uptime is the total time for which backups have run. Its copy in archive.Catalog is updated less often.
 	Uptime time.Duration `json:"uptime_ns,omitempty"`
@@ -176,7 +176,7 @@ func (r *backupRecord) startSeries(name string, st *cluster.Status, now time.Tim
 	case r.Owner != ownerOf(st):
 		cause, next.Previous, next.Earlier = archive.Recovered, cmp.Or(r.Previous, r.Series), r.Earlier
 		next.Disks = r.Disks                    // the recovery may have run on copies; see checkDisks
-		if r.Series != "" && r.Previous == "" { // its catalog may lack the newest hold
+		if r.Series != "" && r.Previous == "" { // keep the holds, because the old series' catalog may lack the newest
 			next.Earlier = append([]Earlier{{Series: r.Series, Holds: mergeHolds(r.Series, r.Holds, nil)}}, r.Earlier...)
 		}
 	default: // a copy of the cluster

@@ -25,7 +25,7 @@ import (
 type request struct {
 	Probe   *probeRequest `json:"probe,omitempty"`   // probeResponse
 	Work    bool          `json:"work,omitempty"`    // *Work
-	Ready   bool          `json:"ready,omitempty"`   // readiness; set Work too, to which release 0.6.0 responds
+	Ready   bool          `json:"ready,omitempty"`   // readiness; also set Work, because release 0.6.0 ignores Ready
 	Flush   bool          `json:"flush,omitempty"`   // null
 	Disk    bool          `json:"disk,omitempty"`    // diskID
 	Hold    *archive.Hold `json:"hold,omitempty"`    // Held

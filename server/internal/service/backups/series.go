@@ -46,7 +46,7 @@ func (u *uploader) open(ctx context.Context) (err error) {
 		u.target.Close()
 		return err
 	}
-	// Commands must know the earlier series before the first backup. If this fails, the next maintenance pass says why.
+	// Record the earlier series now, for commands that run before the first backup. Maintenance retries a failure.
 	_ = u.changeEarlier(ctx, func([]archive.Earlier) error { return nil })
 	return nil
 }
