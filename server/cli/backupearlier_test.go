@@ -37,8 +37,8 @@ func isPruned(to, series string) bool {
 	return os.IsNotExist(err)
 }
 
-// recovered returns a cluster whose recovery has lost the write "/a lost", the name of its earlier series, and the
-// time after that write. The survivor knows the hold "early", but not the hold "late". Revisions are used again.
+// recovered returns a cluster whose recovery has lost the write "/a lost", the name of its earlier series, and the time
+// after that write. The survivor knows the hold "early", but not the hold "late". The cluster reuses revisions.
 func recovered(t testing.TB, to, dir, flags string) (o *backupUser, earlier, lost string, stop func()) {
 	o = &backupUser{TB: t}
 	stop = o.start(dir)
@@ -80,7 +80,7 @@ func TestCommandsReadTheSeriesFromBeforeARecovery(t *testing.T) {
 		to, dir := t.TempDir(), filepath.Join(t.TempDir(), "n1")
 		o, earlier, lost, stop := recovered(t, to, dir, "")
 		stop()
-		stop = o.recover(dir) // twice
+		stop = o.recover(dir) // a second recovery
 		o.try(cmdline.ExitOK, "put /b new")
 		o.try(cmdline.ExitOK, "backup now")
 		if st := o.backupStatus(); len(st.Earlier) != 2 || len(st.Holds) != 2 || st.Holds[1].Series != earlier {

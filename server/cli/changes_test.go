@@ -56,7 +56,7 @@ func (s shell) twice(lines ...string) {
 	}
 }
 
-// refuses checks that each command line fails, and doesn't claim that its state holds.
+// refuses checks that each command line fails, and that its JSON output has no field "changed".
 func (s shell) refuses(lines ...string) {
 	s.t.Helper()
 	for _, line := range lines {
@@ -100,7 +100,7 @@ func TestEveryCommandKeepsTheContractForScripts(t *testing.T) {
 			if cmd.Flag("output") == nil {
 				t.Errorf("muster %s has no --output", name)
 			}
-			// Give the command enough arguments to run, and to fail for want of a member or a file.
+			// Give the command enough arguments to run. It then fails, because the member or the file doesn't exist.
 			var args []string
 			for len(args) < 4 && cmd.ValidateArgs(args) != nil {
 				args = append(args, filepath.Join(t.TempDir(), "no", "such"))

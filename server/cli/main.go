@@ -70,7 +70,7 @@ func execute(p *cmdline.Process, newRoot func(*cmdline.Process) *cobra.Command, 
 		cmd, err = root.ExecuteContextC(ctx)
 	}
 	printer := cmdline.PrinterOf(cmd.Flags())
-	if err != nil && !parsed && ctx.Err() == nil { // otherwise the help could not be written
+	if err != nil && !parsed && ctx.Err() == nil { // ctx ends if writing the help has failed
 		hint := fmt.Sprintf("Run `%s --help` for the usage.", cmd.CommandPath())
 		printer, err = cmdline.UsagePrinter(p.Out, args), &cmdline.ExitError{Err: err, Code: cmdline.ExitUsage, Hint: hint}
 	}

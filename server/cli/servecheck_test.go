@@ -169,7 +169,7 @@ func TestCheckWorksBesideTheMember(t *testing.T) {
 	}
 }
 
-// Otherwise a service would end at once, and report success.
+// As a setting, --check would make a service exit at once and report success.
 func TestCheckIsNoSetting(t *testing.T) {
 	code, _, stderr := runMuster(nil, "serve", "--single", "--data-dir", t.TempDir(), "--config", fileWith(t, "check: true"))
 	if code != cmdline.ExitUsage || !strings.Contains(stderr, "is no setting") {

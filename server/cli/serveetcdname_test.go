@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
-// Debian's unit names the member after the host. The other flags keep the old name when the host gets a new one.
+// Debian's unit names the member after the host. When the host is renamed, the other flags still have the old name.
 func TestSoleMemberTakesANewName(t *testing.T) {
 	t.Parallel()
 	for name, prepare := range map[string]func(*etcdMember){
@@ -81,7 +81,7 @@ func TestMembersOfAClusterTakeNewNames(t *testing.T) {
 	})
 }
 
-// The clone of a stopped member's machine must not take that member's place, which would end the member for good.
+// A clone of a stopped member's machine must not replace that member, which could then never return.
 func TestCopyUnderANewNameAndAddressIsRefused(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {

@@ -70,8 +70,8 @@ func TestServeReportsToSystemd(t *testing.T) {
 	first.wait()
 }
 
-// Otherwise a machine would not finish booting while its cluster has no quorum. Under etcd's flags, a member is ready
-// only with a quorum, as etcd is.
+// A machine must finish booting even if its cluster has no quorum. Under etcd's flags, a member is ready only with a
+// quorum, as etcd is.
 func TestStartCompletesWithoutAQuorum(t *testing.T) {
 	depth.Slow(t)
 	c := managerSocket(t)

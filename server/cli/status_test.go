@@ -15,7 +15,7 @@ const statusJSON = `{"cluster":"c","cluster_id":"0000000000000009000000000000000
 func TestStatusTable(t *testing.T) {
 	e := answering(t, map[string]string{
 		"GET /v1/status?cluster=1": statusJSON, "GET /v1/status": "{}", "GET /v1/plan": "{}",
-		// As from release 0.6.0, the reasons have no severity.
+		// The reasons have no severity, as in release 0.6.0.
 		"GET /v1/why?cluster=1": `{"id":"0000000000000001","reasons":[{"code":"standby","text":"c is a standby"},
 {"code":"disk_low","text":"little space"},{"code":"alarm_nospace","text":"no puts"},{"code":"later","text":"something new"}]}`,
 	})

@@ -228,7 +228,7 @@ var checkCases = map[string]func(w *world){
 	},
 }
 
-// TestCheck: `muster check` says yes only while that is safe, and again once the cause of its no is removed.
+// `muster check` must say yes only while that is safe, and say yes again once the problem is fixed.
 func TestCheck(t *testing.T) {
 	for name, test := range checkCases {
 		t.Run(name, func(t *testing.T) { inWorld(t, test) })

@@ -21,7 +21,7 @@ func TestEachMemberNamesTheSettingsThatDiffer(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.set("n1", "--quota-backend-bytes=8GiB", "--auto-compaction-retention=1h")
 		w.set("n2", "--auto-compaction-mode=revision", "--auto-compaction-retention=1000")
-		w.set("n3", "--max-txn-ops=128", "--max-request-bytes=1572864", "--cache-bytes=8MiB") // two defaults, and its own choice
+		w.set("n3", "--max-txn-ops=128", "--max-request-bytes=1572864", "--cache-bytes=8MiB") // none of these is reported
 		w.found(three)
 		w.join("n4", "--witness", "--max-txn-ops=5", "--election-timeout=2s")
 		want := []string{

@@ -351,7 +351,7 @@ func (e allWhy) Error() (text string) {
 	return text
 }
 
-// requestPromotion returns a command that gets every refusal of the API. `muster promote` takes some for "already so".
+// requestPromotion returns a command that fails on every refusal. `muster promote` reports some refusals as success.
 func requestPromotion(p *cmdline.Process) *cobra.Command {
 	return client.Command(p, &cobra.Command{Use: "request-promotion NAME"}, func(ctx context.Context, s *client.Session, args []string) error {
 		return s.PrintDone(s.Promote(ctx, args[0]))

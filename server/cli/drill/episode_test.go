@@ -53,7 +53,7 @@ func (r *run) playEpisode(actions ...action) {
 		e.mayLoseWrites.Store(true)
 	}
 	stopWatching := func() {}
-	if actions[0].kind != alone { // such an action may count requests and connections
+	if actions[0].kind != alone { // an action that runs alone may count requests and connections
 		_, stopWatching = wait.Go(r.ctx, r.watchVerdicts)
 	}
 	var playing sync.WaitGroup

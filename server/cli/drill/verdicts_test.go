@@ -29,8 +29,8 @@ func (r *run) check(ctx context.Context, at *member, args ...string) error {
 	return nil
 }
 
-// checkWhole returns an error unless `muster check` says yes at the leader. A cluster that has shrunk to fewer copies than
-// it once had is degraded, and rightly not whole.
+// checkWhole returns an error unless `muster check` says yes at the leader. It skips a degraded cluster: one that has
+// shrunk to fewer copies than it once had is not whole.
 func (e *episode) checkWhole(ctx context.Context) error {
 	leader := e.leader()
 	if s := leader.Server(); s != nil && s.Status().Degraded != nil {
@@ -39,8 +39,8 @@ func (e *episode) checkWhole(ctx context.Context) error {
 	return e.check(ctx, leader)
 }
 
-// watchVerdicts runs `muster check` at one member after the other until ctx ends. It fails the run if the check says yes
-// although the members that are down all the while forbid that.
+// watchVerdicts runs `muster check` at one member after the other until ctx ends. It fails the run if the check says
+// yes although the members that were down throughout the check require a no.
 func (r *run) watchVerdicts(ctx context.Context) {
 	for i := 0; sleep(ctx, time.Second); i++ {
 		all := r.all()
@@ -60,7 +60,7 @@ func (r *run) watchVerdicts(ctx context.Context) {
 	}
 }
 
-// votersAndDown returns the names of the voters, and of the members that don't run, among those that at knows.
+// votersAndDown returns the names of the voters and of the stopped members, according to the membership of member at.
 func (r *run) votersAndDown(at *member) (voters, down []string) {
 	s := at.Server()
 	if s == nil {

@@ -39,7 +39,7 @@ type Client struct {
 	// Endpoints are the members' client addresses. The first one that has a quorum is used. Once an HTTP request has
 	// reached a member, the list is reduced to that member's address.
 	Endpoints []string
-	// WithEtcd is set for a command whose certificate flags apply to an etcd too, and may be meant only for that.
+	// WithEtcd is set if the command also connects to an etcd. The certificate flags may then be meant only for etcd.
 	WithEtcd bool
 	// Network, if not nil, replaces the operating system's network.
 	Network address.Host

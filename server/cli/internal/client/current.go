@@ -12,9 +12,9 @@ import (
 // quorumPath is the route that makes a linearizable read.
 const quorumPath = "/readyz/linearizable_read"
 
-// Current waits until the member has applied all committed changes, and then calls read, which would otherwise return
-// an outdated state. If the member can't catch up at once, Current calls read anyway, because some changes are allowed
-// while the cluster refuses writes. So the caller must still send its change, which fails without a quorum.
+// Current waits until the member has applied all committed changes, and then calls read. If the member can't catch up
+// quickly, Current calls read anyway, because some changes are allowed while the cluster refuses writes. The result may
+// then be stale, so the caller must send its change even if it seems unnecessary. Without a quorum, the change fails.
 func (c *Client) Current[T any](ctx context.Context, read func(context.Context) (T, error)) (T, error) {
 	limited, cancel := context.WithTimeout(ctx, min(c.timeout/4, probeTimeout))
 	defer cancel()
@@ -23,14 +23,14 @@ func (c *Client) Current[T any](ctx context.Context, read func(context.Context) 
 		if resp, err := c.do(req); err == nil {
 			_ = resp.Body.Close() // only the wait matters
 		} else {
-			c.Endpoints = endpoints // the time was too short to choose a member
+			c.Endpoints = endpoints // undo any choice of a member that was made under the short timeout
 		}
 	}
 	return c.WithTimeout(ctx, read)
 }
 
-// Compare calls change and returns its result. It reads the state before and after the call. If the two states are
-// equal, it reports that nothing was changed, with the message in the argument already. read must be linearizable.
+// Compare calls change and returns its result. It calls read, which must be linearizable, before and after change. If
+// the two states are equal, it passes the message already to [cmdline.Printer.AlreadySo].
 func (s *Session) Compare[State, Result any](
 	ctx context.Context, read func(context.Context) (State, error), change func(context.Context) (Result, error), already string,
 ) (result Result, _ error) {
@@ -41,7 +41,7 @@ func (s *Session) Compare[State, Result any](
 	if result, err = change(ctx); err != nil {
 		return result, err
 	}
-	after, err := read(ctx) // fails if the change has ended the caller's credentials
+	after, err := read(ctx) // fails if the change has invalidated the caller's credentials
 	s.AlreadySo(err == nil && reflect.DeepEqual(before, after), "%s", already)
 	return result, nil
 }

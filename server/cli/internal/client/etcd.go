@@ -58,9 +58,9 @@ func (e *Etcd) Cluster(c *Client) (migrationstate.Cluster, error) {
 	return other.Cluster()
 }
 
-// onlyForEtcd reports whether the certificate flags are known not to be meant for muster's endpoints without a scheme.
-// That is so in two cases, in which no attacker can weaken the connection: the member is on this machine and has no TLS,
-// or it has a certificate of a cluster's own authority, which the cluster token of the environment can verify instead.
+// onlyForEtcd reports whether to ignore the certificate flags for muster's endpoints, which must have no scheme. It
+// returns true in two cases, neither of which lets an attacker weaken the connection: the member is on this machine and
+// has no TLS, or its certificate is from a muster authority and the environment has a cluster token to verify it.
 func (c *Client) onlyForEtcd(flags *pflag.FlagSet, env map[string]string, warnings io.Writer) bool {
 	endpoints, invalid := parseEndpoints(c.Endpoints, "", false)
 	config, unreadable := c.certificates.config()

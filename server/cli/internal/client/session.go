@@ -122,7 +122,7 @@ func (s *Session) withReasons(ctx context.Context, err error) error {
 }
 
 // PrintDone prints what a request has changed and any warning about it, or returns the request's error. After
-// [cmdline.Printer.AlreadySo], it prints that message instead, even if the request was refused.
+// [cmdline.Printer.AlreadySo], it prints that message instead, and ignores err.
 func (s *Session) PrintDone(done admin.Done, err error) error {
 	if s.Already != "" {
 		done.Done = s.Already

@@ -62,7 +62,7 @@ func grantPermissionCommand(p *cmdline.Process) *cobra.Command {
 		}
 		permission := &authpb.Permission{PermType: authpb.Permission_Type(kind), Key: key, RangeEnd: end}
 		before, err := authClient(s).RoleGet(ctx, &pb.AuthRoleGetRequest{Role: args[0]})
-		if err != nil && !errors.Is(err, rpctypes.ErrGRPCRoleNotFound) { // the request may have an earlier fault
+		if err != nil && !errors.Is(err, rpctypes.ErrGRPCRoleNotFound) { // the grant decides which error comes first
 			return err
 		}
 		resp, err := authClient(s).RoleGrantPermission(ctx,
@@ -90,7 +90,7 @@ func revokePermissionCommand(p *cmdline.Process) *cobra.Command {
 			what = "range " + rangeText([]byte(args[1]), end)
 		}
 		if errors.Is(err, rpctypes.ErrGRPCPermissionNotGranted) {
-			// The role must not seem to have lost keys that it keeps, as after a wrong or missing --prefix.
+			// Fail if another permission overlaps the keys, as after a wrong or missing --prefix: the role keeps access.
 			role, readErr := authClient(s).RoleGet(ctx, &pb.AuthRoleGetRequest{Role: args[0]})
 			for _, p := range role.GetPerm() {
 				if keyrange.Of(p.GetKey(), p.GetRangeEnd()).Contains(key) || keyrange.Of(key, end).Contains(p.GetKey()) {

@@ -37,7 +37,7 @@ func User(p *cmdline.Process) *cobra.Command {
 		}),
 		smallCommand(p, "grant-role NAME ROLE", "Give a user a role", func(ctx context.Context, s *client.Session, args []string) error {
 			before, err := authClient(s).UserGet(ctx, &pb.AuthUserGetRequest{Name: args[0]})
-			if err != nil && !errors.Is(err, rpctypes.ErrGRPCUserNotFound) { // the request may have an earlier fault
+			if err != nil && !errors.Is(err, rpctypes.ErrGRPCUserNotFound) { // the grant decides which error comes first
 				return err
 			}
 			resp, err := authClient(s).UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: args[0], Role: args[1]})
@@ -48,7 +48,7 @@ func User(p *cmdline.Process) *cobra.Command {
 			func(ctx context.Context, s *client.Session, args []string) error {
 				resp, err := authClient(s).UserRevokeRole(ctx, &pb.AuthUserRevokeRoleRequest{Name: args[0], Role: args[1]})
 				if errors.Is(err, rpctypes.ErrGRPCRoleNotGranted) {
-					_, missing := getRole(ctx, s, args[1]) // the name may be mistyped
+					_, missing := getRole(ctx, s, args[1]) // fail if the role doesn't exist: its name may be mistyped
 					s.AlreadySo(missing == nil, "user %s doesn't have role %s", args[0], args[1])
 				}
 				return s.PrintChange(resp, err, "Role %s is revoked from user %s", args[1], args[0])
@@ -112,7 +112,8 @@ func userPasswdCommand(p *cmdline.Process) *cobra.Command {
 	return cmd
 }
 
-// unlessSame returns a context that asks the member for [etcdapi.ErrSamePassword], except in etcdctl's formats.
+// unlessSame returns a context that asks the member to fail with [etcdapi.ErrSamePassword] if the user has that
+// password already. With etcdctl's output formats, it returns ctx.
 func unlessSame(ctx context.Context, s *client.Session) context.Context {
 	if s.Style != client.OwnStyle {
 		return ctx
@@ -120,7 +121,7 @@ func unlessSame(ctx context.Context, s *client.Session) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, etcdapi.UnlessSameKey, "true")
 }
 
-// getRole returns a role that a user has, or may have. The role root can be granted without `role add`.
+// getRole returns a role's permissions. It never reports the role root as missing, because root needs no `role add`.
 func getRole(ctx context.Context, s *client.Session, role string) (*pb.AuthRoleGetResponse, error) {
 	resp, err := authClient(s).RoleGet(ctx, &pb.AuthRoleGetRequest{Role: role})
 	if role == "root" && errors.Is(err, rpctypes.ErrGRPCRoleNotFound) {

@@ -83,7 +83,6 @@ is printed in one line; ` + "`muster why`" + ` has the ways out.`,
 	})
 }
 
-// printProblems prints one line for each problem.
 func printProblems(w io.Writer, problems []health.Problem) {
 	for _, p := range problems {
 		cmdline.Printf(w, "%-8s %s\n", p.Severity, p.String())

@@ -61,7 +61,7 @@ A second process, lock-guard, ends them; don't kill it together with muster.`,
 		}()
 		s.Stream()
 		if len(command) > 0 {
-			s.Writer = p.Err // standard output is the command's
+			s.Writer = p.Err // standard output belongs to the command that runs under the lock
 			key, revision := "ETCD_LOCK_KEY="+string(l.Key.GetKey()), fmt.Sprint("ETCD_LOCK_REV=", l.Header.GetRevision())
 			return l.Run(p, command, key, revision)
 		}

@@ -17,7 +17,7 @@ func executable() (string, error) { return "/proc/self/exe", nil }
 // descendant. The call can fail only before Linux 3.4, on which Go doesn't run.
 func becomeSubreaper() { _ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
 
-// prepareGuard sets this process up as a guard, and attr for its command.
+// prepareGuard sets up this process as the guard, and sets attr for the command that the guard starts.
 func prepareGuard(attr *syscall.SysProcAttr) {
 	becomeSubreaper()
 	attr.Pdeathsig = syscall.SIGKILL
@@ -26,7 +26,7 @@ func prepareGuard(attr *syscall.SysProcAttr) {
 
 // descendants returns this process's running descendants, except for the spared processes and their descendants.
 func descendants(spared []int) (running []procfs.ProcStat) {
-	all, _ := procfs.AllProcs() // the program was started through /proc
+	all, _ := procfs.AllProcs() // /proc is mounted, because the guard was started through it
 	children := map[int][]procfs.ProcStat{}
 	for _, p := range all {
 		if stat, err := p.Stat(); err == nil && !slices.Contains(spared, p.PID) {
@@ -51,11 +51,11 @@ func signalWork(command *os.Process, s syscall.Signal) {
 	}
 }
 
-// adoptOrphans prepares `muster lock` for the death of the guard that it is about to start. The result kills the
-// processes that the guard has left, and waits for their end.
+// adoptOrphans prepares `muster lock` for the death of the guard that it is about to start. The returned function kills
+// the processes that the guard has left behind, and waits until they have exited.
 func adoptOrphans() (kill func()) {
 	becomeSubreaper()
-	var spared []int // such as the tee of `muster lock ... > >(tee log)`
+	var spared []int // children that exist already, such as the tee of `muster lock ... > >(tee log)`
 	for _, p := range descendants(nil) {
 		spared = append(spared, p.PID)
 	}

@@ -13,17 +13,17 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
-// The guard is a second process of this program, which `muster lock` starts as the parent of the command. It ends the
-// command and all its descendants before the lock ends, even if `muster lock` is killed or frozen. It exits after them,
-// with the exit code of the command.
+// The guard is a second process of this program, which `muster lock` starts as the parent of the command. The guard
+// stops the command and all its descendants before the lock is released or expires, even if `muster lock` is killed or
+// frozen. When they have exited, the guard exits with the command's exit code.
 //
-// `muster lock` writes a [deadline] to the guard's standard input after each renewal of the lease. The end of that input
+// `muster lock` writes a [deadline] to the guard's standard input after each renewal of the lease. EOF on that input
 // means that the lock is lost.
 
 // guardName is the guard's name in os.Args[0]. It doesn't contain "muster", so `pkill -9 muster` spares the guard.
 const guardName = "lock-guard"
 
-// The check is in init, so that every program that links `muster lock`, such as a test, can be its own guard.
+// init runs the guard if this process is one. So any program that links `muster lock`, even a test, can be its guard.
 func init() {
 	if len(os.Args) > 1 && os.Args[0] == guardName {
 		code, err := guard(os.Stdin, os.Args[1:])
@@ -44,8 +44,8 @@ type deadline struct {
 }
 
 const (
-	// linger is how long the children of a command that has exited may finish by themselves, such as a tee that writes
-	// the command's last output.
+	// linger is how long a command's descendants may run on after the command has exited. For example, a tee may still
+	// have to write the command's last output.
 	linger = time.Second
 	// killInterval is the time between two searches for processes to kill.
 	killInterval = 10 * time.Millisecond

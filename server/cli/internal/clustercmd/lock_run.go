@@ -22,7 +22,7 @@ func (l *heldLock) Hold() error {
 }
 
 // await returns the next signal, or nil when done is closed. It returns an error if the lock is lost or about to be
-// lost. It calls extend with the time until which the work may go on, at first and after each renewal.
+// lost. At the start and after each renewal, it calls extend with the time until which the command may run.
 func (l *heldLock) await(done <-chan struct{}, extend func(time.Time)) (s os.Signal, _ error) {
 	for ended := false; l.held.Err() == nil; {
 		if ended {
@@ -39,15 +39,15 @@ func (l *heldLock) await(done <-chan struct{}, extend func(time.Time)) (s os.Sig
 		case <-l.held.Done():
 		case <-time.After(time.Until(stop)):
 		}
-		if time.Until(stop) <= 0 { // whatever else has happened, the guard has begun to stop the command
+		if time.Until(stop) <= 0 { // whichever case was selected, the guard has begun to stop the command
 			l.lose(errNotRenewed)
 		}
 	}
 	return nil, context.Cause(l.held)
 }
 
-// Run runs a command below a guard, and forwards signals to it. A nonzero exit code is returned as an error. Run returns
-// when the command and its descendants have ended. If the lock is lost, they are terminated.
+// Run runs a command as the child of a guard, and forwards signals to it. It returns when the command and its
+// descendants have exited, with an error for a nonzero exit code. If the lock is lost, they are terminated.
 func (l *heldLock) Run(p *cmdline.Process, command []string, env ...string) error {
 	self, err := executable()
 	if err != nil {
@@ -73,7 +73,7 @@ func (l *heldLock) Run(p *cmdline.Process, command []string, env ...string) erro
 		}
 	}()
 	extend := func(stop time.Time) {
-		// Convert the monotonic time now, because the clock may have been set. The write fails if the guard has exited.
+		// Convert to wall time only now, in case the clock was set. The write fails if the guard has exited.
 		d := deadline{Term: time.Now().Add(time.Until(stop)).UnixNano(), Grace: l.grace * 3 / 4}
 		_ = binary.Write(deadlines, binary.BigEndian, d)
 	}

@@ -105,7 +105,7 @@ func names(arg, name string, ids ...cluster.NodeID) bool {
 // findTombstone returns the last removal of a member with the given ID or name, if the cluster is known to have one.
 func findTombstone(ctx context.Context, s *client.Session, arg string) (last cluster.Tombstone, found bool) {
 	st, _ := s.Status(ctx)
-	if st.Removed == nil { // release 0.6.0 lists the removed members only here
+	if st.Removed == nil { // release 0.6.0 lists the removed members only at SurvivorPath
 		survivor, _ := admin.Get[outage.Survivor](ctx, &s.Client.Client, outage.SurvivorPath)
 		st.Removed = survivor.Removed
 	}

@@ -232,7 +232,7 @@ func changeMigration(
 		return migration.Status{}, &cmdline.ExitError{Err: cmp.Or(context.Cause(waiting), err), Code: cmdline.ExitUnknown, Hint: c.hint}
 	}
 	endpoints := slices.Clone(s.Endpoints)
-	// The status waits for etcd, which may be down. Without the status, the request counts as a change.
+	// Reading the status contacts etcd, which may be down. Without a status, the request counts as a change.
 	ctx, cancel := context.WithTimeout(waiting, min(s.RequestTimeout()/2, 3*time.Second))
 	defer cancel()
 	before, _ := migration.Client{Admin: s.Reader()}.Status(ctx)

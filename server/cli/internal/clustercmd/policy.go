@@ -105,7 +105,7 @@ shows the effect without changing anything.
 	return cmd
 }
 
-// setPolicy sends an edit of the policy, and prints the result. already describes the policy if the edit has no effect.
+// setPolicy sends an edit of the policy, and prints the result. already is the message for an edit without effect.
 func setPolicy(ctx context.Context, s *client.Session, edit admin.PolicyEdit, already string) error {
 	before, err := s.Current(ctx, s.Status)
 	if err != nil {

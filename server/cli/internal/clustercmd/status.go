@@ -43,7 +43,6 @@ type clusterStatus struct {
 	Problems []health.Problem `json:"problems"`
 }
 
-// printStatus prints the output of `muster status`.
 func printStatus(w io.Writer, st clusterStatus) {
 	leader := "none"
 	if st.Leader != 0 {

@@ -167,7 +167,7 @@ func CheckLog(outputs []string, rotation string) error {
 		}
 		err := fsys.CheckWrite(name)
 		if rotation != "" {
-			if errors.Is(err, os.ErrNotExist) { // the directory of such a file is created
+			if errors.Is(err, os.ErrNotExist) { // a rotated log creates its directory
 				err = fsys.CheckMkdirAll(filepath.Dir(name))
 			}
 			_, invalid := rotatingFile(name, rotation)

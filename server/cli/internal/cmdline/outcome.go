@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// outcome records what a command has changed. A command that changes something and succeeds counts as having made
-// the change, unless it says otherwise.
+// outcome records what a command has changed. If a command that was declared with [Changes] succeeds, it counts as
+// having made a change, unless it sets Unchanged.
 type outcome struct {
 	changes    bool // see Changes
 	mustChange bool
@@ -30,8 +30,8 @@ func Changes(flags *pflag.FlagSet) {
 	flags.BoolVar(&o.mustChange, "must-change", false, fmt.Sprintf("exit with %d if there is nothing to change", ExitUnchanged))
 }
 
-// AlreadySo records, if holds is true, that the state which the command asks for has existed before the command. The
-// format describes that state. The caller must know it from a current read, or from the cluster's response.
+// AlreadySo records, if holds is true, that the command has nothing to change: the requested state existed already.
+// format describes that state. holds must come from an up-to-date read, or from the cluster's response.
 func (o *Printer) AlreadySo(holds bool, format string, args ...any) {
 	if holds {
 		o.Unchanged, o.Already = true, "nothing was changed: "+fmt.Sprintf(format, args...)

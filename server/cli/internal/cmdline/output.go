@@ -22,7 +22,7 @@ type Printer struct {
 	outcome
 }
 
-// outputFlag is the value of the flag --output. It leads from a command to its Printer.
+// outputFlag is the value of the flag --output. It lets [PrinterOf] find a command's Printer.
 type outputFlag struct {
 	pflag.Value
 	printer *Printer
@@ -99,8 +99,8 @@ func (o *Printer) Print(v any, text func(io.Writer)) error {
 // values, or that keeps running after it has printed one.
 func (o *Printer) Stream() { o.stream = true }
 
-// Hold sets the text that completes the JSON document, in place of any earlier one. [Printer.Finish] writes it, so a
-// document that is written in parts is valid even if the command fails after one of them.
+// Hold stores the rest of the JSON document, replacing any text stored earlier. [Printer.Finish] writes it, so a
+// document that is written in parts is valid even if the command fails between two parts.
 func (o *Printer) Hold(rest []byte) { o.held = rest }
 
 // CompactJSON returns v as one line of JSON.

@@ -21,7 +21,7 @@ type Process struct {
 	In       io.Reader
 	Out, Err io.Writer
 	Env      map[string]string
-	Log      *slog.Logger // if not nil, gets the errors in place of Err
+	Log      *slog.Logger // if not nil, errors are logged here instead of printed to Err
 	Exit     func(code int)
 	Signals  chan os.Signal // if not nil, replaces the signals of the operating system
 	Network  muster.Network // if not nil, replaces the network of the operating system

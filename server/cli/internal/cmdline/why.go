@@ -102,7 +102,7 @@ func addReporter(sections []section, r event.Reason, name string) bool {
 // elapsed matches a duration such as "for 1m5s".
 var elapsed = regexp.MustCompile(`for [0-9][0-9.dhms]*`)
 
-// WithoutDurations returns the text of a reason without how long its state has lasted.
+// WithoutDurations removes the elapsed times from the text of a reason.
 func WithoutDurations(text string) string { return elapsed.ReplaceAllString(text, "") }
 
 // sameReport reports whether two members give the same reason. Members notice the loss of their leader at slightly

@@ -19,7 +19,7 @@ import (
 // Problem is a reason, with the members that report it.
 type Problem struct {
 	event.Reason
-	ReportedBy []string `json:"reported_by,omitempty"` // names, sorted; empty if the check has found the problem
+	ReportedBy []string `json:"reported_by,omitempty"` // names, sorted; empty if no single member reports it
 }
 
 // String returns the problem in one line, without its severity.
@@ -60,10 +60,10 @@ func (s *Sample) Whole() Verdict {
 	return v
 }
 
-// everyone is the source of a reason that follows from the reports of several members.
+// everyone is the value of report.from for a reason that follows from the reports of several members.
 const everyone = ^cluster.NodeID(0)
 
-// report is a reason and the member that it comes from, which is 0 for a finding of the check.
+// report is a reason and the member that reports it. from is 0 if this package has found the problem itself.
 type report struct {
 	event.Reason
 	from cluster.NodeID
@@ -93,8 +93,8 @@ func (s *Sample) reports() (all []report) {
 			add(0, diagnose.About(m.ID, m.PeerAddr, r))
 		}
 	}
-	// A member reports a broken connection only after some seconds, but an election needs it at once. A contact
-	// covers both directions, so it is enough that one of the two members reports it.
+	// A member reports a broken connection only after some seconds, but an election would need the connection at once. So
+	// check the members' Contacts. A contact covers both directions, so either of the two members may list it.
 	noContacts := s.member(s.why.ID).Reasons == nil // the survey is from release 0.6.0, which lists none
 	inContact := func(a, b cluster.NodeID) bool {
 		return noContacts || slices.ContainsFunc(survey.Members, func(m event.MemberReport) bool {
@@ -155,7 +155,7 @@ func (s *Sample) whyUnfit(m admin.MemberLine) event.Reason {
 	return event.Reason{}
 }
 
-// merge returns one problem for all reports that say the same, with the most severe first.
+// merge combines the reports of the same problem, and returns the problems with the most severe first.
 func (s *Sample) merge(reports []report) []Problem {
 	problems, index := []Problem{}, map[event.Reason]int{}
 	for _, r := range reports {

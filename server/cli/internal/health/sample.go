@@ -1,7 +1,7 @@
 // Package health decides whether a cluster is whole, and whether a member may be stopped.
 //
-// It runs in the command and not in a member, and needs only the routes that release 0.6.0 serves. So it works during
-// an upgrade, and with programs that embed the library.
+// It runs in the client, and needs only the routes that release 0.6.0 serves. So it works during an upgrade, and with
+// programs that embed the library.
 package health
 
 import (
@@ -25,8 +25,8 @@ const (
 	catchUpPoll = 100 * time.Millisecond
 )
 
-// Sample is what the members of a cluster have just said about themselves. Each member was asked, so a sample shows a
-// failure before the leader notices it.
+// Sample holds the current status and reasons of a cluster's members. Each member is asked, so a sample shows a failure
+// before the leader notices it.
 type Sample struct {
 	Cluster admin.ClusterStatus
 
@@ -34,7 +34,7 @@ type Sample struct {
 	why       admin.WhyAnswer
 	plan      event.Forecast
 	committed uint64 // the highest commit index when the sample began
-	err       error  // why own, why or plan is missing
+	err       error  // the error from reading the field own, why or plan
 }
 
 // Take asks the member at the endpoint for a sample. Each request ends after --timeout. It returns an error only if
@@ -51,8 +51,8 @@ func Take(ctx context.Context, c *client.Client) (*Sample, error) {
 	s.Cluster, err = c.WithTimeout(ctx, member.ClusterStatus)
 	requests.Wait()
 
-	// A member applies an entry a little after the leader commits it. Under load it never shows the leader's index,
-	// so compare later values with this one.
+	// A member applies an entry a little after the leader commits it. Under load it never reaches the leader's current
+	// commit index, so wait only until it reaches the commit index of this first response.
 	for _, m := range s.Cluster.Members {
 		s.committed = max(s.committed, m.Committed)
 	}
@@ -66,7 +66,7 @@ func Take(ctx context.Context, c *client.Client) (*Sample, error) {
 	}
 	leader, leads := s.leader()
 	if !leads {
-		planErr = nil // the missing leader is the cause
+		planErr = nil // the plan needs a leader, whose absence is reported anyway
 	} else if !s.own.Self.NodeRole.StoresData() && leader.Reasons == nil {
 		// A witness knows no alarms, and members of release 0.6.0 tell them only to their own clients.
 		s.why, whyErr = c.WithTimeout(ctx, c.Only(leader.ClientAddr).Why)

@@ -13,18 +13,18 @@ import (
 )
 
 var (
-	// dataInDoubt lists the codes that say that the members have different data.
+	// dataInDoubt lists the codes that mean that the members' data differs.
 	dataInDoubt = []string{reasoncode.AlarmCorrupt, reasoncode.DataDiffers, reasoncode.StateDiffers}
 
-	// clusterWide lists the critical codes that say nothing against the member that reports them. A stop doesn't make
-	// these states worse, and a rolling restart with a larger quota is a way out of the alarm NOSPACE.
+	// clusterWide lists the critical codes that describe the cluster, not the member that reports them. A stop doesn't
+	// make these states worse, and a rolling restart with a larger quota is a way out of the alarm NOSPACE.
 	clusterWide = []string{reasoncode.AlarmNoSpace, reasoncode.Degraded, reasoncode.Migrating}
 )
 
 // CanStop reports whether the other members would go on taking writes if a member stopped now. member is a name or an
 // ID, or "" for the member at the endpoint. The member's own state doesn't matter, so a broken one may be stopped.
 //
-// It doesn't count on a standby or on a transfer of the vote, because those may fail and the member may be killed.
+// It doesn't rely on promoting a standby or on transferring the vote: either may fail, and the member may be killed.
 func (s *Sample) CanStop(member string) Verdict {
 	// A member that has lost its disk shares its name with its replacement.
 	var stopped []cluster.NodeID
@@ -50,8 +50,8 @@ func (s *Sample) CanStop(member string) Verdict {
 // whyNeeded returns why the cluster can't do without the stopped members, which have the given name. It returns the zero
 // Reason if it can.
 func (s *Sample) whyNeeded(name string, stopped []cluster.NodeID) event.Reason {
-	// 1. Find the members that don't work. What a learner or the stopped member says about another member doesn't
-	// count, because the fault may be its own.
+	// 1. Find the members that don't work. Ignore what a learner or the stopped member reports about another member,
+	// because the reporter itself may be at fault.
 	unfit := map[cluster.NodeID]bool{}
 	var inDoubt, isWrong bool
 	for _, r := range s.reports() {

@@ -38,7 +38,7 @@ after all, start it with an empty data directory.`,
 		if len(gone) == 0 {
 			return cmdline.Usagef("--gone is missing: name the nodes that are lost for good")
 		}
-		var all admin.Done // has a line for each founder
+		var all admin.Done // its message has a line for each founder
 		var err error
 		for _, e := range s.Endpoints {
 			s.Endpoints = []string{e}

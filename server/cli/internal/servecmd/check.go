@@ -17,11 +17,11 @@ import (
 	"github.com/musterhq/muster/server/internal/etcd/takeover"
 )
 
-// checkVariable has the effect of --check if it is "true", except that the check keeps its user. It is meant for a
-// check with the service's own command line, which may be a shell command that passes on no further argument.
+// checkVariable, if set to "true", acts like --check, but the check doesn't switch to the owner of the data directory.
+// It is for checking a service's own command line, which may be a shell command that passes on no extra argument.
 const checkVariable = "MUSTER_CHECK"
 
-// check is [serve] for `muster serve --check`. It takes the steps of a start as a dry run.
+// check is [serve] for `muster serve --check`. It performs a start as a dry run.
 func check(ctx context.Context, p *cmdline.Process, flags *serveflags.Flags, warnings []string) error {
 	log, err := flags.NewLogger(p.Err)
 	if err != nil {
@@ -85,7 +85,7 @@ func dryRun(ctx context.Context, cfg server.Config, flags *serveflags.Flags, log
 	return runMember(ctx, m, cfg, log)
 }
 
-// checkError gives err the exit code of a failed check, whatever code a start would have. It returns nil if err is nil.
+// checkError wraps err with the exit code of a failed check, whatever code a start would exit with. Nil stays nil.
 func checkError(err error) error {
 	if err == nil {
 		return nil

@@ -106,8 +106,8 @@ func findMembers() []containerMember {
 	name := readStrings("/proc/self/comm")[0]
 	processes, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
 	for _, proc := range processes {
-		// Compare program names, because during an upgrade the member runs a different binary of the same name.
-		// Under etcd's flags, only the binary has that name.
+		// Compare program names, because during an upgrade the member runs a different binary of the same name. Under
+		// etcd's flags the process is named etcd, so compare the name of its binary too.
 		binary, _ := os.Readlink(proc + "/exe") // after an error, the process has ended or is another user's
 		sameName := readStrings(proc + "/comm")[0] == name || strings.HasPrefix(filepath.Base(binary), strings.TrimSpace(name))
 		if !sameName && !fsys.SamePath(proc+"/exe", "/proc/self/exe") || !fsys.SamePath(proc+"/root", "/") {

@@ -48,7 +48,7 @@ func Program(args []string, env map[string]string) wording.Program {
 
 // parseServe parses the arguments of `muster serve` without cobra, and applies the environment and the configuration
 // file. If etcd is not nil, args are etcd's flags. The caller should log the result's notes as warnings. The flags are
-// returned even with an error, so that the caller can log it.
+// returned even with an error, so that the caller can log the error as they specify.
 func parseServe(args []string, env map[string]string, etcd *containerSettings) (*serveflags.Flags, *etcdflags.Result, error) {
 	set := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 	set.ParseErrorsAllowlist.UnknownFlags = true // serve has flags that don't configure the server
@@ -68,7 +68,7 @@ func parseServe(args []string, env map[string]string, etcd *containerSettings) (
 		flags.Server.Node.Policy.ListedOnly = !etcd.Bitnami
 		result.Notes = slices.Concat(etcd.Notes, result.Notes)
 	}
-	warnings, loadErr := config.Load(set, env) // with etcd's flags, for those that etcd doesn't have
+	warnings, loadErr := config.Load(set, env) // under etcd's flags, this loads the settings that etcd lacks
 	if err = cmp.Or(err, loadErr); err != nil {
 		return flags, nil, err
 	}
@@ -93,7 +93,7 @@ func ServeEtcd(p *cmdline.Process) *cobra.Command {
 			args, onlyCheck := cutCheck(args, p.Env)
 			if onlyCheck {
 				defer func() { err = checkError(err) }()
-				// Discovery would register this node. A member that has started before doesn't need it.
+				// A check must not register this node, so cancel discovery. A member that has run before doesn't need it.
 				ended, end := context.WithCancel(discovery)
 				end()
 				run, discovery = check, ended

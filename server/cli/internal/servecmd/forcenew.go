@@ -42,7 +42,7 @@ func forceNewCluster(
 		return "", nil
 	case !force:
 		return "", os.Remove(marker)
-	case err == nil && !recovery.LastStart(dir).IsZero(): // without a node, the previous start was refused or interrupted
+	case err == nil && !recovery.LastStart(dir).IsZero(): // zero: the previous start was refused or interrupted
 		return fmt.Sprintf("--force-new-cluster has no effect, because the previous start had it too: remove the flag. "+
 			"To give up the other members again, stop this one and run `muster recover force-new --data-dir %s`", dir), nil
 	}

@@ -20,13 +20,13 @@ func openLog(p *cmdline.Process, flags *serveflags.Flags) (log *slog.Logger, clo
 	return log, closeLog, nil
 }
 
-// logLikeEtcd sends all that p prints to standard error to the log, because programs parse each line of etcd's output.
-// The log stays open for the error with which the process ends. flags is nil if etcd's settings could not be read.
+// logLikeEtcd redirects p's standard error to the log, because programs parse each line of etcd's output. The log stays
+// open for the error with which the process ends. flags is nil if etcd's settings could not be read.
 func logLikeEtcd(p *cmdline.Process, flags *serveflags.Flags) (err error) {
 	if flags == nil {
 		flags, _, _ = parseServe(nil, p.Env, &containerSettings{}) // the caller has an error to report already
 	}
-	if flags.LogFormat == "text" { // muster's format is for people, and has its errors as the other commands print them
+	if flags.LogFormat == "text" { // this format is for people, so print errors as the other commands do
 		return nil
 	}
 	if p.Log, _, err = openLog(p, flags); err != nil {

@@ -78,7 +78,7 @@ A flag overrides a variable, and a variable overrides the file.`,
 		if flags.EtcdFlags {
 			return cmdline.Usagef("--etcd-flags works only on the command line: muster serve --etcd-flags, followed by etcd's flags")
 		}
-		if onlyCheck != asked { // every start with this configuration would end at once, and report success
+		if onlyCheck != asked { // as a setting, --check would make every start exit at once with success
 			return cmdline.Usagef("--check is no setting: give it on the command line, or set %s=true", checkVariable)
 		}
 		if inImage && node.Name == "" {

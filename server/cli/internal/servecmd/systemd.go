@@ -18,8 +18,8 @@ import (
 // statusInterval is how often the status for systemd is updated.
 const statusInterval = time.Second
 
-// startTime is how long systemd waits for a running member to become ready. Units that are ordered after the member
-// usually find it serving, and a machine finishes booting even if the cluster has no quorum.
+// startTime limits how long systemd waits for a running member to become ready. Units that are ordered after the member
+// usually find it serving, but a machine finishes booting even if the cluster has no quorum.
 const startTime = 10 * time.Second
 
 // notify sends systemd a state such as [daemon.SdNotifyReady], which may be empty, and the text that `systemctl status`
@@ -43,8 +43,7 @@ func notifyStopping(status string) {
 // report logs when srv is ready for clients, and keeps systemd informed about what srv
 // waits for, until ctx ends. The start is complete when srv is ready, or after [startTime].
 //
-// With asEtcd, it is complete only when srv is ready. etcd's units and their scripts rely on that, and have their own
-// timeout.
+// With asEtcd, startTime doesn't apply. etcd's units and their scripts rely on that, and have their own timeout.
 func report(ctx context.Context, srv *server.Server, log *slog.Logger, asEtcd bool) {
 	ready := make(chan struct{})
 	go func() {

@@ -200,7 +200,7 @@ func TestEtcdsFlagsThatCantBeHad(t *testing.T) {
 	}
 }
 
-// A member doesn't need the flags with which it has found its cluster.
+// Discovery is needed only until the node has become a member.
 func TestV2DiscoveryIsRefusedOnlyAtTheFirstStart(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.Mkdir(filepath.Join(dir, "member"), 0o700); err != nil {

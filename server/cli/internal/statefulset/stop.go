@@ -81,8 +81,8 @@ func (p *Pod) BeforeStop(ctx context.Context, m Member, s Settings) {
 // neededForQuorum reports whether the member with status st should delay its stop, because the
 // other voters have no quorum now but may have one later. missing names the unavailable voters.
 //
-// This differs from `muster check --can-stop` on purpose. The stop is already ordered, and Kubernetes waits for it
-// before it replaces the pod, so a member that waited for a yes that never comes would block its own repair.
+// This differs from `muster check --can-stop` on purpose. Kubernetes has already decided on the stop, and replaces the
+// pod only afterwards. If the member waited for a check that never passes, it would block its own repair.
 func neededForQuorum(st *cluster.Status, set string, want ordinals, podOf func(name string) podState) (needed bool, missing []string) {
 	voters := slices.DeleteFunc(slices.Clone(st.Members), func(m cluster.MemberStatus) bool { return m.Role != cluster.Voter })
 	if self, _ := st.Member(st.Self.ID); self.Role != cluster.Voter || want.replicas == 0 {
