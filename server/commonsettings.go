@@ -17,8 +17,8 @@ import (
 // compare. If they differ, what a client gets depends on the member that it reaches, or on which member leads. Settings
 // that suit one machine, such as the size of the cache, don't belong here.
 //
-// The values include the defaults. Members of different releases compare them as texts, so a format must not change.
-// They are no secret: anybody may read `muster why`. jwt is nil for simple login tokens.
+// The values include the defaults. Members of different releases compare them as strings, so their format must not
+// change. They must contain no secret, because anybody may run `muster why`. jwt is nil for simple login tokens.
 func (c Config) commonSettings(jwt *etcdapi.JWT) map[string]string {
 	duration := units.FormatDuration
 	settings := map[string]string{

@@ -49,8 +49,8 @@ func (n *dryRunNetwork) Listen(addr string) (net.Listener, error) {
 	return dryRunListener{a}, nil
 }
 
-// checkInUse returns nil if the process that uses an address may be the running member, or the etcd whose data a start
-// would import. With an empty data directory it is neither, and a restart would replace that process by a new node.
+// checkInUse handles err, which says that an address is in use. It returns nil if the running member may be using the
+// address, or the etcd whose data a start would import. An empty data directory rules out both.
 func (n *dryRunNetwork) checkInUse(err error) error {
 	if private.Options(n.node).NewData || recovery.StoredName(n.node.DataDir) != "" {
 		return nil

@@ -45,8 +45,8 @@ func (g GRPC) http2(streamWindow int64) *http.HTTP2Config {
 		SendPingTimeout:      g.KeepaliveInterval,
 		PingTimeout:          g.KeepaliveTimeout,
 
-		// Unlike gRPC, package http counts unread bytes toward the connection's window. Requests that wait for memory
-		// must not fill that window: they would block all others, even those that have the memory. So only the windows
+		// Unlike gRPC, package http counts unread bytes toward the connection's window. Requests that wait for memory must
+		// not fill that window: they would block all other requests, even those that have their memory. So only the windows
 		// of the streams limit a client. Package http documents a maximum of 4 MiB, but accepts any int32.
 		MaxReceiveBufferPerStream:     int(streamWindow),
 		MaxReceiveBufferPerConnection: 1 << 30,

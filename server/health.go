@@ -58,9 +58,9 @@ type check struct {
 
 // addProbes serves /livez and /readyz.
 //
-// /livez fails only if restarting the process could help. Waiting for other members is not a failure. /readyz fails
-// while clients should use another member. Unlike in etcd, it succeeds for learners, which serve all requests. So each
-// leaves out one of etcd's checks, which a probe can still ask for by its path.
+// /livez fails only if restarting the process could help. Waiting for other members is not a failure. /readyz fails while
+// clients should use another member. Unlike in etcd, it succeeds for learners, which serve all requests. So /livez omits
+// etcd's check serializable_read, and /readyz omits non_learner. Both checks are still served at their own paths.
 func (s *Server) addProbes(mux *http.ServeMux) {
 	s.probes(mux, "livez", []check{{"process", func(context.Context) error { return s.node.Err() }}},
 		check{checkSerializable, func(ctx context.Context) error { return s.tryRead(ctx, true) }})
@@ -122,7 +122,7 @@ func (s *Server) tryRead(ctx context.Context, serializable bool) error {
 	return nil
 }
 
-// probes serves the checks together at /probe, and each at /probe/name. The check alone runs only at its own path. As in
+// probes serves the checks together at /probe, and each at /probe/name. alone is served only at /probe/name. As in
 // etcd, the response lists the checks if one fails or if ?verbose is given, and ?exclude=name omits a check.
 func (s *Server) probes(mux *http.ServeMux, probe string, checks []check, alone check) {
 	all := append(slices.Clip(checks), alone)

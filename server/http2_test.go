@@ -165,7 +165,7 @@ func TestUnreadRequestsDoNotBlockAProxysConnection(t *testing.T) {
 	}
 }
 
-// The listener sends settings before package http does. curl and Node.js close a connection on which this one changes.
+// The listener sends SETTINGS before package http does. curl and Node.js disconnect if the priority setting changes.
 func TestHTTP2PrioritySettingDoesNotChange(t *testing.T) {
 	s, _ := single(t, nil)
 	c, err := net.Dial("tcp", s.ClientAddr())

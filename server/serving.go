@@ -163,7 +163,7 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 	return out
 }
 
-// notServingIf returns the general reason for an obstacle that is unexplained, and nil for any other.
+// notServingIf returns a value for obstacle.reason: the general reason NotServing if unexplained is true, or else nil.
 func notServingIf(unexplained bool) func(error) event.Reason {
 	if unexplained {
 		return diagnose.NotServing

@@ -30,7 +30,7 @@ func TestMemberNeedsNoOptionalOperationOfItsFileSystem(t *testing.T) {
 		ready(t, m)
 	}
 	start()
-	random := make([]byte, 1<<20) // commands are compressed
+	random := make([]byte, 1<<20) // random, because commands are compressed
 	rand.Read(random)
 	client, value := dial(t, m), string(random)
 	for i := range 70 { // more than the log holds between two snapshots

@@ -34,7 +34,7 @@ func TestMemberStartsAfterARestoreWithoutAName(t *testing.T) {
 	m.asEtcd("new", m)
 	ready(t, m)
 	m.term()
-	m.start() // it has taken the name
+	m.start() // without etcd's flags, which works because the new name is stored
 	ready(t, m)
 }
 

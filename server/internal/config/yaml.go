@@ -21,8 +21,8 @@ const maxExpanded = 4 * textfile.MaxSettings
 // ReadYAML returns the top node of a configuration file, or nil if the file is empty. The result has no aliases, merge
 // keys or repeated keys, and its lists have no nulls. The caller must treat a key as unset if its value [IsNull].
 //
-// Errors name the file and the line. If warn is nil, a key is given once and overrides the keys of a merge (<<), as the
-// YAML standard says. Invisible characters are errors, and so is any text after the first document.
+// Errors name the file and the line. If warn is nil, a key may occur only once, and overrides the keys of a merge (<<),
+// as the YAML standard says. Invisible characters are errors, and so is any text after the first document.
 //
 // Otherwise ReadYAML follows etcd: it passes those two errors to warn, and the last value of a key counts, even if it
 // comes from a merge. It still refuses a repeated key that unsets a setting, such as that of client certificates.

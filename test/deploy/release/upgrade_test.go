@@ -18,8 +18,8 @@ import (
 
 const debName = "muster_" + version + "_" + runtime.GOARCH + ".deb"
 
-// fleet is a cluster as installed, and the operator's workstation. The workstation is the test's own process. Its ssh
-// and scp reach the machines through their namespaces.
+// fleet is an installed cluster and the operator's workstation. The test's own process acts as the workstation, and its
+// ssh and scp reach the machines through their namespaces.
 type fleet struct {
 	t         *testing.T
 	machines  map[string]machine
@@ -48,7 +48,7 @@ func newFleet(t *testing.T) *fleet {
 	return &fleet{t: t, machines: map[string]machine{}}
 }
 
-// repack returns a package with another version, whose files a script has changed.
+// repack returns a copy of the package with the given version, and with its files edited by the script change.
 func (f *fleet) repack(version, change string) string {
 	run(f.t, "sh", "-ec", `cd /run; cp -a current "$0"; sed -i "/^Version/s/ .*/ $0/" "$0/DEBIAN/control"
 		(cd "$0"; `+change+`); dpkg-deb -Znone -b "$0" "$0.deb"; rm -r "$0"`, version)
@@ -288,7 +288,7 @@ func TestRPMKeepsAMemberThatWouldNotStartAgain(t *testing.T) {
 	m.awaitRestart(install)
 	before := m.run(invocation)
 	contains(t, m.run("echo 'lisen: x' >>/etc/muster/muster.yaml; ! "+install), `did you mean "listen"`)
-	// Release 0.6.0 has nothing that could refuse the upgrade.
+	// Simulate release 0.6.0, which has no check-service to refuse the upgrade.
 	contains(t, m.run("rm /usr/lib/muster/check-service; "+install+"; ! /usr/lib/muster/check-service"), "was not restarted")
 	if m.run(invocation) != before {
 		t.Error("the package has restarted the member")

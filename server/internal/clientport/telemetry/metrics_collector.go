@@ -28,7 +28,7 @@ type MetricsSource struct {
 	GRPCBytes *listener.ByteCounts // from and to gRPC clients
 	Budget    *budget.Budget       // the memory for responses
 
-	// SizeLimit returns the size to which a store of the given size can grow, also without a quota.
+	// SizeLimit returns the size to which a store of the given size can grow: its quota, or else what its disk allows.
 	SizeLimit func(size int64) int64
 
 	// Certificates maps each certificate flag to its file path, or to "" if the flag is not set.

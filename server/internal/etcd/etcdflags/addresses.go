@@ -60,7 +60,7 @@ func isPlain(u *url.URL) bool { return !isSecure(u) }
 func defaultURL(listen *url.URL) *url.URL {
 	u := &url.URL{Scheme: listen.Scheme, Host: listen.Host}
 	if !isSocket(u) && address.Unspecified(u.Hostname()) {
-		addrs, _ := net.InterfaceAddrs() // after an error, the loopback address remains
+		addrs, _ := net.InterfaceAddrs() // after an error, firstGlobal returns the loopback address
 		u.Host = net.JoinHostPort(firstGlobal(addrs), u.Port())
 	}
 	return u

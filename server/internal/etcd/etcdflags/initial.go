@@ -59,7 +59,7 @@ func (t *translator) cluster() {
 	failures := len(t.errs)
 	members, listed := t.initialCluster()
 	own := t.ownURL(listed)
-	if v := t.given["discovery"]; v != "" && !isFalse(v) { // without the flag, each member would found its own cluster
+	if v := t.given["discovery"]; v != "" && !isFalse(v) { // if it were ignored, each member would found its own cluster
 		t.errorf("--discovery is not supported: etcd 3.7 has no v2 discovery either; " +
 			"use --initial-cluster, --discovery-srv or --discovery-endpoints")
 	}

@@ -13,15 +13,15 @@ import (
 // peerNetwork is a [muster.Network] for peer URLs of which some are Unix sockets.
 type peerNetwork struct {
 	files map[string]string // the path of the socket for each peer address in the flags; "" for TCP
-	// hasSocket is set if a flag has a Unix socket.
+	// hasSocket is set if any peer URL in the flags is a Unix socket.
 	hasSocket bool
-	// ownIsSocket is set if this member advertises a Unix socket. An address that no flag has is then the path of a
-	// socket too, as in etcd's unix://localhost:2380.
+	// ownIsSocket is set if this member advertises a Unix socket. Addresses that are not in files are then treated as
+	// socket paths too, as in etcd's unix://localhost:2380.
 	ownIsSocket bool
 }
 
-// add registers a peer URL. Peer addresses must have the form host:port, so add replaces any other path of a socket in
-// u.Host by an alias.
+// add registers a peer URL. Peer addresses must have the form host:port. If u is a socket whose path has another form,
+// add replaces u.Host with an alias.
 func (n *peerNetwork) add(u *url.URL) {
 	file := ""
 	if isSocket(u) {

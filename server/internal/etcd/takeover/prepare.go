@@ -220,8 +220,8 @@ func (s Start) withEtcdFiles(ctx context.Context, r *memberRecord, now memberDir
 	return err
 }
 
-// givesUp reports whether the node founds a cluster without the other members of its data, because of s.ForceNew.
-// peers has their addresses, separated by commas. If any of them accepts a connection, that could split the cluster.
+// givesUp reports whether s.ForceNew makes this node found a cluster alone. peers has the other members' addresses,
+// separated by commas. If any of them accepts a connection, givesUp returns false, to avoid splitting the cluster.
 func (s Start) givesUp(ctx context.Context, peers string) bool {
 	if !s.ForceNew || peers == "" {
 		return false

@@ -212,7 +212,7 @@ func (r memberRecord) save(dir string) error {
 			return err
 		}
 		if _, ok := birthTime(tmp); !ok {
-			// A file system may refuse that. The directory then looks like a copy, and only the marks identify "member".
+			// If the file system refuses this, the directory looks like a copy, and only the marks identify "member".
 			_ = os.Chtimes(tmp, r.Created, r.Created)
 		}
 		return nil

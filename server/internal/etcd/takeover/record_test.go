@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// A member must start again after its file system was mounted anew, and has forgotten the exact times.
+// A member must still start after a remount, when its file system reports only rounded times.
 func TestRoundedTimeIsNoReplacement(t *testing.T) {
 	even := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	r := memberRecord{Member: memberDir{Created: even.Add(1234567891)}}

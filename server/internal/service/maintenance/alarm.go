@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// AlarmService returns the service that logs and explains the alarms that any member has raised. It calls record
-// when an alarm is raised or cleared. own returns what this member lacks now, and must not block.
+// AlarmService returns the service that logs and explains the alarms that any member has raised. It calls record when
+// an alarm is raised or cleared. own returns this member's current [Shortage], and must not block.
 func AlarmService(m *service.Member, record func(kind, text string), own func() Shortage) service.Service {
 	shortages := &shortages{m: m, own: own}
 	explain := func(alarms []*pb.AlarmMember) []event.Reason { return WhyAlarm(m.Node.Status(), alarms, shortages.of) }
@@ -38,8 +38,8 @@ func AlarmService(m *service.Member, record func(kind, text string), own func() 
 	}
 }
 
-// WhyAlarm explains what the alarms prevent, and how to clear them. Alarms NOSPACE with the same cause share one reason.
-// shortageOf returns what a member lacks.
+// WhyAlarm explains what the alarms prevent, and how to clear them. Alarms NOSPACE with the same cause share one
+// reason. shortageOf returns a member's [Shortage].
 func WhyAlarm(st *cluster.Status, alarms []*pb.AlarmMember, shortageOf func(cluster.NodeID) Shortage) []event.Reason {
 	voters := 0
 	for _, m := range st.Members {

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// Shortage is what a member with the alarm NOSPACE lacks. The alarm doesn't record that, so the other members ask with
-// a [service.ShortageRequest]. The empty Shortage is unknown: the member is down, or runs release 0.6.0.
+// Shortage says why a member has raised the alarm NOSPACE. The alarm doesn't record the cause, so the other members ask
+// with a [service.ShortageRequest]. The empty Shortage means unknown: the member is down, or runs release 0.6.0.
 type Shortage string
 
 // The responses to a [service.ShortageRequest].
@@ -25,7 +25,7 @@ const (
 	NoShortage    Shortage = "none"
 )
 
-// These values stand in for a Shortage that doesn't matter.
+// These values replace a member's Shortage when its cause doesn't matter.
 const (
 	memberGone   Shortage = "gone"    // the member is not in the cluster
 	corruptFirst Shortage = "corrupt" // the alarm CORRUPT is raised too
@@ -57,14 +57,14 @@ func whyNoSpace(short map[Shortage][]cluster.Member) (out []event.Reason) {
 	return out
 }
 
-// shortages keeps track of what the members with the alarm NOSPACE lack.
+// shortages tracks the [Shortage] of each member with the alarm NOSPACE.
 type shortages struct {
 	m      *service.Member
 	own    func() Shortage
 	others atomic.Pointer[map[cluster.NodeID]Shortage]
 }
 
-// update asks the other members that have the alarm. Without an alarm, it sends nothing.
+// update asks the other members that have the alarm for their Shortage. Without an alarm, it sends nothing.
 func (s *shortages) update(ctx context.Context) {
 	var ask []cluster.NodeID
 	for _, a := range s.m.Store.Alarms() {
@@ -82,7 +82,7 @@ func (s *shortages) update(ctx context.Context) {
 	s.others.Store(&others)
 }
 
-// of returns what a member lacks. It doesn't block.
+// of returns a member's Shortage. It doesn't block.
 func (s *shortages) of(id cluster.NodeID) Shortage {
 	if id == s.m.Node.Glance().Self {
 		return s.own()

@@ -170,7 +170,7 @@ func (c clientsTLS) checkServer(port *tls.Config, addrs []string) error {
 	for _, addr := range addrs {
 		switch u, invalid := url.Parse(addr); {
 		case invalid != nil:
-		case u.Scheme == "unixs", u.Scheme == "https" && address.Unspecified(u.Hostname()): // the clients use another name
+		case u.Scheme == "unixs", u.Scheme == "https" && address.Unspecified(u.Hostname()): // the clients' host name is unknown
 			return nil
 		case u.Scheme == "https":
 			if err = chain[0].VerifyHostname(u.Hostname()); err == nil {

@@ -54,7 +54,7 @@ type sourceSettings struct {
 func (r *remote) readSettings(ctx context.Context) (s sourceSettings) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	// The metrics come first, because only they tell a quota of muster from the room on its disk.
+	// Prefer muster's own metric: without a quota, muster's Status reports the room on its disk as the quota.
 	metrics := r.get(ctx, "/metrics")
 	if s.QuotaBytes, s.hasQuota = quotaInMetrics(metrics, "muster_store_quota_bytes"); !s.hasQuota {
 		st, _ := r.status(ctx)

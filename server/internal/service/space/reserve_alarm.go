@@ -55,7 +55,7 @@ func (r *Reserve) setAlarm(ctx context.Context, d ballast.State, a *alarm) {
 	}
 }
 
-// Shortage returns what this member lacks to accept puts. q and r may be nil.
+// Shortage returns whether the quota, the disk or neither keeps this member from accepting puts. q and r may be nil.
 func Shortage(q *StoreQuota, r *Reserve) maintenance.Shortage {
 	switch {
 	case r != nil && (r.Refuses() || r.alarm.Load().raised):

@@ -40,7 +40,7 @@ func (r *Recorder) Excesses() (found []Excess) {
 			}
 			amount := e.Amounts[l.measure]
 			if e.Unserved && (l.measure == Failures || l.measure == Calls || l.measure == Connects) {
-				amount -= e.Amounts[Failures] // the start of a stream, and a connection, are in other rows
+				amount -= e.Amounts[Failures] // may go negative, to offset the stream or connection in another row
 			} else if amount > largest[e.Host].Amounts[l.measure] {
 				largest[e.Host] = e
 			}

@@ -45,7 +45,7 @@ type Action struct {
 	Key    string
 	Range  bool // Key is the common prefix of several keys, and may be empty
 
-	// Unserved is set if the call has timed out, or the member was unavailable. Its client is then right to repeat it.
+	// Unserved is set if the call has timed out, or the member was unavailable. A retry is then expected.
 	Unserved bool `json:"-"`
 }
 
