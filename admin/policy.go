@@ -79,7 +79,7 @@ func (h *Handler) setPolicy(ctx context.Context, r *http.Request) (any, error) {
 	return Done{Done: text, Warning: copiesWarning(h.node.Status().Members, policy)}, nil
 }
 
-// hasPolicy reports whether the cluster is known to have these settings now, so that no change needs to be logged.
+// hasPolicy reports whether the cluster is known to have these settings now, so the edit needs no log entry.
 func (h *Handler) hasPolicy(ctx context.Context, settings map[string]string) bool {
 	// While the cluster refuses writes, ReadIndex may block.
 	if st := h.node.Status(); !st.Policy.Has(settings) || st.Degraded != nil && st.Degraded.Refused {

@@ -33,8 +33,8 @@ type Reason struct {
 	Addr     string         `json:"addr,omitempty"`    // its address, if known
 }
 
-// UnmarshalJSON implements json.Unmarshaler. If the severity is missing, as from release 0.6.0, or is none of the three,
-// it is taken from the code. A code that this release doesn't know is then [Critical].
+// UnmarshalJSON implements json.Unmarshaler. A missing severity, as from release 0.6.0, or an unknown one is derived
+// from the code. If this release doesn't know the code either, the severity is [Critical].
 func (r *Reason) UnmarshalJSON(data []byte) error {
 	type fields Reason // without this method
 	err := json.Unmarshal(data, (*fields)(r))
@@ -49,7 +49,7 @@ func (r *Reason) UnmarshalJSON(data []byte) error {
 type Severity string
 
 const (
-	// Info describes a normal state or normal progress, such as a standby. It is no problem.
+	// Info describes a normal state or normal progress, such as a standby. It needs no attention.
 	Info Severity = reasoncode.Info
 	// Warning is a problem that needs attention, although all members serve.
 	Warning Severity = reasoncode.Warning

@@ -37,7 +37,7 @@ func Dial(ctx context.Context, h Host, network, addr string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, network, addr)
 }
 
-// ErrNoSocket is returned by [ListenUnix] if another kind of file is in the way.
+// ErrNoSocket is returned by [ListenUnix] if the path names a file that is not a socket.
 var ErrNoSocket = errors.New("there is a file of that name, which is not a socket")
 
 // ListenUnix listens on a Unix socket. It replaces the socket's file if nobody listens on

@@ -39,7 +39,7 @@ func Reconcile(status *cluster.Status, own []event.Reason, survey *event.Survey)
 // call the member absent are changed to advise fixing the disk first.
 func adviseDisk(member event.MemberReport, reports []event.MemberReport) {
 	advice, codes := diskFirst(member.Name), absenceCodes
-	if slices.ContainsFunc(member.Reasons, IsDiskFull) { // the leader can't tell it from a disk that hangs
+	if slices.ContainsFunc(member.Reasons, IsDiskFull) { // to the leader, it looks like a hung disk
 		advice, codes = diskFullFirst(member.Name), append([]string{reasoncode.VoterStalled}, codes...)
 	}
 	for _, w := range reports {

@@ -26,7 +26,7 @@ type State struct {
 	Sources       []Source
 
 	DiskFull     error            // error of a write that waits for free space, or nil
-	DiskWasFull  bool             // a moment ago
+	DiskWasFull  bool             // the disk was full so recently that it may still count as stalled
 	DiskLow      *event.DiskSpace // nil if there is enough free space
 	DiskStalled  time.Duration    // 0 if the disk works
 	ApplyStalled time.Duration    // 0 if the state machine works

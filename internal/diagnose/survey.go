@@ -56,7 +56,7 @@ func directionFrom(from, to cluster.NodeID, seen map[cluster.NodeID]*reach.Repor
 		if l, ok := r.Link(from); ok {
 			silence := l.Silence()
 			if w.known {
-				silence = min(silence, w.millis) // the sender may have started or connected just now
+				silence = min(silence, w.millis) // the sender may have only just started or connected
 			}
 			w.known, w.works, w.undecided, w.millis = true, l.Hears(), false, silence
 		}
@@ -109,7 +109,7 @@ func whyLinks(s *State, seen map[cluster.NodeID]*reach.Report) []event.Reason {
 				reported[gone.ID] = true
 				out = append(out, whyUnreachable(gone, pairs))
 			}
-		case running[p.a.ID] && running[p.b.ID] && p.toB.err+p.toA.err != "": // without an error, one may just have resumed
+		case running[p.a.ID] && running[p.b.ID] && p.toB.err+p.toA.err != "": // no error: one may have just resumed
 			since, err := millis(min(p.toB.millis, p.toA.millis)), cmp.Or(p.toB.err, p.toA.err)
 			out = append(out, About(p.a.ID, p.a.PeerAddr, LinkDown(p.a.Name, p.b.Name, since, err, p.a.PeerAddr, p.b.PeerAddr)))
 		}
@@ -139,7 +139,7 @@ func (p pair) oneWay() bool {
 	return p.toB.known && p.toA.known && p.toB.works != p.toA.works
 }
 
-// isNew reports whether the problem is too recent to tell what it is.
+// isNew reports whether the connections failed too recently to diagnose the cause.
 func (p pair) isNew() bool {
 	switch {
 	case p.toB.undecided || p.toA.undecided:

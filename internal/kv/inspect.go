@@ -51,7 +51,7 @@ func InspectFile(ctx context.Context, fs fsys.FS, file, tempDir string) (info Sn
 	return info, err
 }
 
-// counter sets the revisions of info, and returns a callback for scanVersions that sets the other fields.
+// counter sets the revision fields of info, and returns a callback that counts and hashes each key version into info.
 func (info *SnapshotInfo) counter(revision, compacted int64) func(c mvcc.Change, isReadable bool) error {
 	h := newVersionHash(new(checksum), revision, compacted)
 	info.Revision, info.Compacted = revision, compacted

@@ -85,8 +85,8 @@ func (cs *captures) checkpoint(dir string) (func() error, error) {
 	return cs.start(state, func(ctx context.Context) error { return state.Checkpoint(ctx, dir) }).wait, nil
 }
 
-// copy is like checkpoint, for a machine that copies its files. The member takes one snapshot at a time, and hashes
-// only a Capturer in the background, so no other capture is running.
+// copy is like checkpoint, for a machine that copies its files. It needn't check Busy: the member takes one snapshot at
+// a time, and background hashing runs only on a Capturer.
 func (cs *captures) copy(m storehooks.Copier, dir string) (func() error, error) {
 	finish, err := m.BeginCheckpoint(dir)
 	if err != nil {

@@ -27,7 +27,7 @@ type diskMonitor struct {
 	emit    func(event.Event)
 
 	low   atomic.Pointer[event.DiskSpace] // nil: there is enough free space
-	freed stopwatch                       // started when a full disk had room again
+	freed stopwatch                       // time since the disk stopped being full
 }
 
 // watchSpace checks the free space for the directory dir regularly until the node ends.

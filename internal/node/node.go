@@ -49,7 +49,7 @@ type Config struct {
 	Room            *fsys.Room                            // makes writes wait while the disk is full
 	Reserve         *ballast.Hooks                        // nil: those for a state machine that frees space with snapshots
 	MaxCommandBytes int
-	HashInterval    time.Duration     // between two comparisons of the states; 0 or less: no comparison
+	HashInterval    time.Duration     // between comparisons of the members' states; 0 or less: none
 	Guard           *compare.Guard    // nil unless the server compares the members itself
 	CommonSettings  map[string]string // see reach.Report.Settings
 

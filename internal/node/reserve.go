@@ -201,7 +201,7 @@ func (r *reserve) measure() (s ballast.Space) {
 }
 
 // countCopies raises the reserve of a machine whose snapshots are copies. The next snapshot needs room beside the
-// newest one. If it is larger, deleting the older one frees too little for the snapshot after it, so the growth counts twice.
+// newest one. The state's growth counts twice: deleting the older, smaller snapshot frees too little for the one after.
 func (r *reserve) countCopies(s *ballast.Space, m storehooks.Copier) {
 	store := r.n.cfg.Disk.Snapshots
 	size, _ := m.ImageBytes()
@@ -210,7 +210,7 @@ func (r *reserve) countCopies(s *ballast.Space, m storehooks.Copier) {
 		growth = max(size-newest.Size(), 0)
 	}
 	s.Work.Bytes = max(s.Work.Bytes, size+growth)
-	if s.Free.Bytes < 4*s.Needed().Bytes { // measuring is slow, so do it only on a filling disk
+	if s.Free.Bytes < 4*s.Needed().Bytes { // measuring is slow, so do it only when space is short
 		_, others := store.Space()
 		s.Begun = max(s.Begun, others)
 	}

@@ -16,8 +16,8 @@ type Report struct {
 	Election Election       `json:"election"`
 	Links    []Link         `json:"links"` // sorted by peer
 
-	// Settings holds the member's values of the settings that should be equal on all members, by the name of muster's
-	// flag. It lacks those that have no effect on the member. Release 0.6.0 sends none.
+	// Settings maps flag names to this member's values, for the settings that should be equal on all members. It omits
+	// settings that have no effect on this member. Release 0.6.0 sends none.
 	Settings map[string]string `json:"settings,omitempty"`
 }
 
@@ -48,12 +48,13 @@ const heardLimit = 3000
 // Hears reports whether the peer's messages currently arrive.
 func (l Link) Hears() bool { return l.Heard >= 0 && l.Heard < heardLimit }
 
-// openLimit is the time after a frozen peer's last message by which its connection is closed, in milliseconds. The
-// transport waits five seconds for an acknowledgement, and the peer may have been idle for a while before it froze.
+// openLimit is the longest time, in milliseconds, for which the connection to a frozen peer stays open after the peer's
+// last message. It covers the transport's timeout of five seconds, and the idle time before the peer froze.
 const openLimit = 8000
 
-// Reaches reports whether the peer is known to receive this member's messages. A connection shows that only while
-// it is new, because it stays open for some seconds after the peer has frozen or was cut off.
+// Reaches reports whether the peer is known to receive this member's messages. An open connection alone is no proof,
+// because it stays open for some seconds after the peer has frozen or was cut off. The peer must also be heard, or the
+// connection must be new, or have outlasted [openLimit] of silence.
 func (l Link) Reaches() bool {
 	return l.Connected && (l.Hears() || l.For < heardLimit || l.Silence() >= openLimit)
 }

@@ -151,8 +151,8 @@ func Renewed(m, reported cluster.Member) cluster.Member {
 	return m
 }
 
-// Renewal is like [Renewed], for a member that asks to update its own entry. The member keeps its name if another
-// member has the reported one, because the whole update would be refused otherwise.
+// Renewal is like [Renewed], for a member that asks to update its own entry. If the reported name is taken, the member
+// keeps its old name, so that the rest of the update is not refused.
 func (m *Membership) Renewal(have, reported cluster.Member) cluster.Member {
 	if _, taken := m.ByName(reported.Name); taken {
 		reported.Name = have.Name

@@ -105,8 +105,8 @@ func (s *starting) useStored(nc *node.Config) {
 	}
 }
 
-// rename stores the node's name in its data directory, if the directory has another; see [Options.Rename]. The member
-// later asks the leader to change its name in the membership.
+// rename stores the configured name in the data directory, if it differs from the stored name; see [Options.Rename].
+// The member later asks the leader to change its name in the membership.
 func (s *starting) rename(self wire.Identity) error {
 	old := s.disk.Identity.Name
 	if old == "" || old == self.Name {
@@ -114,17 +114,17 @@ func (s *starting) rename(self wire.Identity) error {
 	}
 	all := member.LastMembership(&s.state, s.disk.Disk)
 	listed, _ := all.Member(self.NodeID)
-	// A node with the name and the address of another has got the wrong disk, or a copy that was meant for a new
-	// member. It must not take the place of the disk's owner.
+	// If the address is another member's, this node has the wrong disk, or a copy that was meant for a new member. It
+	// must not take the place of the disk's owner.
 	if other, taken := all.At(self.PeerAddr, self.NodeID); taken && other != listed.Replaces {
 		return fmt.Errorf("%s is the %w: it belongs to %q, but the peer address %s is that of member %s; "+
 			"start each member with its own data directory, or a new member with an empty one",
 			s.DataDir, datadir.ErrOtherNode, old, self.PeerAddr, other)
 	}
-	if s.DryRun { // it knows neither the current members nor the address that this one would advertise
+	if s.DryRun { // a dry run knows neither the current members nor the address that this node would advertise
 		return nil
 	}
-	// A copy is usually older than the announcement of the new member, so it doesn't know that address at all.
+	// A copied disk usually predates the announcement of the new member, so its membership lacks this address.
 	if _, known := all.At(self.PeerAddr, 0); !known && listed.ID != 0 && len(all.Members) > 1 {
 		return wording.Errorf("%s is the %w: it belongs to %q at %s, not to %q at %s; "+
 			"if it is a copy for a new member, start that member with an empty directory; "+

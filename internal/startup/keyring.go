@@ -67,8 +67,8 @@ func (s *starting) openKeyring() (*trust.Keyring, error) {
 	if err := token.CheckExpiry(s.Clock.Now()); err != nil && keyring.Version() == 0 && !s.state.Features.Has(wire.FeatureToken) {
 		return nil, configError(wording.Errorf("{--token-file}: %w", err))
 	}
-	// A member starts with a token that its cluster doesn't know, so that `muster token add` can replace a lost one. But
-	// the token is more likely wrong, and the member could not join again after losing its disk.
+	// A real start accepts a token that the cluster doesn't know, so that `muster token add` can replace a lost one. A
+	// dry run refuses it: the token is probably wrong, and the member could not rejoin after losing its disk.
 	if s.DryRun && keyring.Version() > 0 {
 		if keyring.SetUpToDate(); keyring.Verdict(token.ID()) == trust.Unknown {
 			return nil, configError(wording.Errorf("{--token-file}: the cluster token %s is unknown to this member's cluster; "+

@@ -29,10 +29,10 @@ type Options struct {
 	// AdoptClusterName lets a new node join a cluster with another name, if that cluster expects the node: its peer
 	// address was announced, or belongs to a member with the same name. It has no effect without KeepClusterName.
 	AdoptClusterName bool
-	// Rename lets a member start under another name than that in its data directory. It then takes the new name.
+	// Rename lets a member start under a name that differs from the one in its data directory, and stores the new name.
 	Rename bool
-	// AdvertiseUnspecified permits hosts such as 0.0.0.0 in advertised addresses and seeds. They reach the machine of
-	// whoever dials them.
+	// AdvertiseUnspecified permits hosts such as 0.0.0.0 in advertised addresses and seeds. Dialing such a host reaches
+	// the dialer's own machine.
 	AdvertiseUnspecified bool
 	// Readvertise chooses the peer address that an existing member advertises after a restart. It gets the stored
 	// membership and this member's entry, and returns host:port, or "" for the configured address.
@@ -68,9 +68,9 @@ type Options struct {
 	Timeline *timeline.Timeline // records when log entries were written and applied, for traces
 	Hold     *member.Hold       // keeps the node from founding an empty cluster while it has backups
 
-	// DryRun makes a start of the node or the server check all that it can without changing a file or listening, so it
-	// works beside the running node. The start then returns [ErrDryRun], or the error of a real start. The log and the
-	// state machine are not opened, so Confidential can't see what they hold.
+	// DryRun makes the start of a node or server check all that it can without changing a file or listening, so it works
+	// beside the running node. The start returns [ErrDryRun], or the error that a real start would return. A dry run
+	// doesn't open the log or the state machine, so Confidential can't see their content.
 	DryRun bool
 	// NewData tells a dry run that a real start would have replaced the node's files first, as by an import.
 	NewData bool

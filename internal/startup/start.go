@@ -58,7 +58,7 @@ type ListenAddr struct {
 	HTTP bool   // the address was written with http://, which permits unauthenticated peers
 }
 
-// ErrDryRun is the result of a start with Options.DryRun that has found no fault.
+// ErrDryRun is returned by a start with Options.DryRun if all checks pass.
 var ErrDryRun = errors.New("the dry run has ended")
 
 // slowStart is the duration after which a start that has not finished is logged.

@@ -58,7 +58,7 @@ type Copier interface {
 	BeginCheckpoint(dir string) (finish func(ctx context.Context) error, err error)
 }
 
-// Copying returns m if its checkpoints are copies, and otherwise nil.
+// Copying returns m as a Copier if its checkpoints are copies, and otherwise nil.
 func Copying(m statemachine.Machine) Copier {
 	if c, ok := m.(Copier); ok && c.CopiesFiles() {
 		return c

@@ -56,7 +56,7 @@ func PolicyOf(p cluster.Policy, tick cluster.Duration) Policy {
 		LeaderZones:        p.LeaderZones,
 		VoterZones:         p.VoterZones,
 		AllVote:            p.AllVote,
-		KeepLearners:       p.AllVote && p.RemoveAfter == 0, // as in etcd, unless the operator has set a time
+		KeepLearners:       p.AllVote && p.RemoveAfter == 0, // as in etcd, unless remove-after is set
 		Tick:               tick,
 	}
 }

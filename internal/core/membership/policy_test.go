@@ -44,7 +44,7 @@ func TestPolicyOf(t *testing.T) {
 	}
 }
 
-// etcd never removes a learner, so one that is down over a weekend must be able to return.
+// etcd never removes a learner, so a learner must be able to return even after days.
 func TestAddedLearnerStaysUnlessRemoveAfterIsSet(t *testing.T) {
 	const hour = cluster.Duration(time.Hour)
 	learner := cluster.Member{ID: 2, Name: "b", Role: cluster.Learner, Wanted: cluster.Learner}

@@ -92,8 +92,8 @@ func (l *Loader) writeFile(f *etcdsnap.File, advance func() error) error {
 	return l.tables.Ingest(l.ctx)
 }
 
-// WalkFile checks f as [Loader.File] does, but builds no database. It visits the key versions in the order of a
-// database, and says whether each can still be read.
+// WalkFile checks f as [Loader.File] does, but builds no database. It visits the key versions in database order.
+// isReadable is false for a version that compaction has made unreadable.
 func WalkFile(ctx context.Context, f *etcdsnap.File, scratch Scratch, visit func(c mvcc.Change, isReadable bool) error) error {
 	l := &Loader{ctx: ctx, sorter: Sorter{Scratch: scratch}}
 	defer l.sorter.Close()
@@ -109,8 +109,8 @@ func WalkFile(ctx context.Context, f *etcdsnap.File, scratch Scratch, visit func
 	})
 }
 
-// readSorted visits the key versions that sortFile has sorted, unless they are compacted. visit also gets the version
-// before c in that order, without its value, and the key and value under which a database stores c.
+// readSorted visits the key versions that sortFile has sorted, unless they are compacted. visit gets each version c,
+// the preceding version without its value, and the encoded key and value of c in a database.
 func (l *Loader) readSorted(f *etcdsnap.File, advance func() error, visit func(c, previous *mvcc.Change, key, stored []byte) error) error {
 	values, err := f.OpenRaw()
 	if err != nil {

@@ -28,8 +28,7 @@ import (
 // versions are written to a new table on the same level. All other records, such as leases and users, are read through
 // Pebble and written to new tables.
 //
-// A blob file is taken with the tables that refer to it. A filtered table gets its values in place of the
-// references.
+// A blob file is included with the tables that refer to it. A filtered table stores the values instead of references.
 func (e *Engine) CleanCopy(
 	ctx context.Context, d *Database, dir string, keepCompacted bool, progress func(percent int),
 ) (st *State, err error) {
@@ -38,7 +37,7 @@ func (e *Engine) CleanCopy(
 	if err := e.FS.MkdirAll(c.to, 0o700); err != nil {
 		return nil, err
 	}
-	if e.CopiesFiles() { // the member must keep room for a snapshot of its own
+	if e.CopiesFiles() { // the checkpoint is a copy, and must leave room for the member's next snapshot
 		fs, _ := storefs.Files(e.FS)
 		if err := fsys.CheckSpace(fs, dir, 2*LiveBytes(d.DB.Metrics())); err != nil {
 			return nil, err
@@ -318,7 +317,7 @@ func (c *copier) copyTables(progress func(percent int)) error {
 		keep(b.name())
 	}
 	err := g.Wait()
-	for _, name := range unchanged { // only now has the last reader of the checkpoint finished
+	for _, name := range unchanged { // move them only now, when nothing reads the checkpoint any more
 		err = cmp.Or(err, c.e.FS.Rename(c.e.FS.PathJoin(c.from, name), c.e.FS.PathJoin(c.to, name)))
 	}
 	for _, t := range append(c.tables, others...) {

@@ -222,8 +222,8 @@ func (f engineFile) Sync() error {
 // failures have other error numbers.
 func (f engineFile) SyncData() error { return f.sync(func() error { return repeat(f.File.SyncData) }) }
 
-// SyncTo implements vfs.File. It only starts the writes early, so a sandbox or a file system may refuse it: Sync
-// follows. Any other error counts, because it may report a lost write, which Linux doesn't report to Sync again.
+// SyncTo implements vfs.File. It only starts writing back early, and Sync follows, so a refusal by a sandbox or a file
+// system is ignored. Any other error may report a lost write, which Linux wouldn't report again to Sync.
 func (f engineFile) SyncTo(length int64) (full bool, err error) {
 	err = f.sync(func() error {
 		return repeat(func() error {

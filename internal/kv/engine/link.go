@@ -22,8 +22,8 @@ func (l linkFS) Link(from, to string) error {
 	return err
 }
 
-// lacksLinks reports whether the file system of the engine's directory refuses hard links. Other errors, such as that
-// of a full disk, don't count. The next Open deletes a link that is left.
+// lacksLinks reports whether the file system of the engine's directory refuses hard links. It returns false for other
+// errors, such as a full disk. If the test link is left behind, the next Open deletes it.
 func (e *Engine) lacksLinks() bool {
 	link := e.Path(TempPrefix + "link")
 	err := e.FS.Link(e.Path(currentFile), link)

@@ -49,7 +49,7 @@ func (e *Engine) writeSnapshot(d *Database, dir string) error {
 // backgroundCheckpoint is a checkpoint that [Engine.BeginCheckpoint] has begun.
 type backgroundCheckpoint struct {
 	dir          string
-	beforeCreate func() error // is called for each file in dir; an error ends the checkpoint
+	beforeCreate func() error // called before each file is created in dir; an error aborts the checkpoint
 }
 
 // BeginCheckpoint is like [Engine.Checkpoint], but returns as soon as later commands can't change the snapshot. The
@@ -66,7 +66,7 @@ func (e *Engine) BeginCheckpoint(dir string) (finish func(context.Context) error
 			if err := e.Flush(d); err != nil {
 				return err
 			}
-			// Pebble creates the first file after it has chosen the tables, and keeps them until it has copied all.
+			// Pebble chooses the tables before it creates the first file, and keeps those tables until all are copied.
 			beforeCreate := func() error { begin(); return running.Err() }
 			d.background.Store(&backgroundCheckpoint{e.FS.PathJoin(dir, SnapshotDB), beforeCreate})
 			defer d.background.Store(nil)

@@ -105,8 +105,8 @@ func viewFile(path string, read func(*bolt.Tx) error) (err error) {
 	return db.View(read)
 }
 
-// CanMap reports whether the file system of f has the locks and the memory mapping that [Open] needs. Some network
-// file systems and shared folders don't. It returns true if bbolt refuses the content of f.
+// CanMap reports whether the file system of f has the locks and the memory mapping that [Open] needs. Some network file
+// systems and shared folders don't. Invalid content in f doesn't make the result false.
 func CanMap(f fsys.OSFile) bool {
 	return !fsys.IsUnsupported(viewFile(f.Name(), func(*bolt.Tx) error { return nil }))
 }

@@ -37,8 +37,8 @@ func (m *Member) recordClusterName() {
 	}
 }
 
-// checkClusterName returns [ErrConfig] if the configured cluster name is not the one with which the member last ran. A
-// start accepts it, because the operator may have renamed the cluster on all members.
+// checkClusterName returns [ErrConfig] if the configured cluster name has changed since the member last ran. Only
+// [Check] calls it: a real start accepts the change, because the operator may be renaming the cluster on all members.
 func (m *Member) checkClusterName() error {
 	if stored := m.state.ClusterName(); stored != "" && stored != m.cfg.Cluster {
 		return wording.Errorf("%w: {--cluster} is %q, but this member's cluster is named %q, so the other members would refuse it; "+

@@ -73,7 +73,7 @@ func (m *Member) checkClosedPorts() error {
 	return nil
 }
 
-// checkRestoredPorts returns [ErrConfig] if a restored node would serve data at an open port that a token has protected.
+// checkRestoredPorts returns [ErrConfig] if restored data had a cluster token, but would now be served at an open port.
 func (m *Member) checkRestoredPorts() error {
 	if ports := m.approvals.openPorts(); len(ports) > 0 && m.state.Restored.Keyring && !m.cfg.Features.Has(wire.FeatureToken) {
 		return m.openPortError("the restored data had a cluster token, and is not served without one", ports)
@@ -81,7 +81,7 @@ func (m *Member) checkRestoredPorts() error {
 	return nil
 }
 
-// foundingError returns the [ErrConfig] of a node that founds no cluster because it has open ports.
+// foundingError returns the [ErrConfig] with which a node that has open ports refuses to found a cluster.
 func (m *Member) foundingError() error {
 	return m.openPortError("the cluster is not founded", m.approvals.openPorts())
 }

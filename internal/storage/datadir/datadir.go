@@ -23,7 +23,7 @@ type Options struct {
 	Rand io.Reader // source of the random values in the identity; nil: crypto/rand.Reader
 	Name string    // name of the member; "" accepts any
 
-	// AnyName accepts a directory that has another name than Name. It keeps that name until [Dir.Rename] is called.
+	// AnyName makes Open accept a stored node name that differs from Name. Only [Dir.Rename] changes the stored name.
 	AnyName bool
 
 	// Room makes SaveState and SavePeers wait while the disk is full. If it is nil, a full

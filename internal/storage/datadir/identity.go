@@ -82,7 +82,7 @@ func load(fs fsys.FS, path string, opt Options) (identityRecord, error) {
 	return r, nil
 }
 
-// Rename stores another name in the identity file, which is durable on return. [Dir.Identity] keeps the old name.
+// Rename durably stores a new node name in the identity file. [Dir.Identity] still returns the old name.
 func (d *Dir) Rename(name string) error {
 	r, err := load(d.fs, d.path, Options{})
 	if err != nil {

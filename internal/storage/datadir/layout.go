@@ -108,7 +108,7 @@ func makeDir(fs fsys.FS, path string) error {
 	return createError(path, fs.MkdirAll(path, 0o700))
 }
 
-// createError explains err, the result of creating the data directory at path. It returns nil if err is nil.
+// createError adds an explanation to err, an error from creating the data directory at path. It returns nil for nil.
 func createError(path string, err error) error {
 	if errors.Is(err, syscall.ENOTDIR) {
 		return fmt.Errorf("create data directory %s: a part of the path is a file; choose another directory: %w", path, err)

@@ -22,8 +22,8 @@ func IsTemporary(err error) bool { return isOneOf(err, temporary) }
 // the disk or the file system can't read it back.
 func IsLost(err error) bool { return errors.Is(err, fs.ErrNotExist) || isOneOf(err, unreadable) }
 
-// IsUnsupported reports whether err may say that the file system lacks an optional operation, such as a hard link.
-// File systems and sandboxes differ in the error that they return for that.
+// IsUnsupported reports whether err may mean that the file system lacks an optional operation, such as hard links. File
+// systems and sandboxes use different errors for that.
 func IsUnsupported(err error) bool {
 	return errors.Is(err, errors.ErrUnsupported) || errors.Is(err, fs.ErrPermission) || isOneOf(err, unsupported)
 }

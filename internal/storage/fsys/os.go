@@ -47,8 +47,8 @@ func (osFS) OpenDir(name string) (File, error) { return openDir(name) }
 
 func (osFS) Remove(name string) error { return os.Remove(name) }
 
-// RemoveAll implements [FS]. NFS and FUSE only rename a file that is open, and FUSE learns a little later that a file was
-// closed. So RemoveAll tries again for about a second if a directory is not empty.
+// RemoveAll implements [FS]. It retries for about a second if a directory is not empty: NFS and FUSE rename an open
+// file instead of deleting it, and FUSE learns only after a delay that the file was closed.
 func (osFS) RemoveAll(name string) error {
 	for pause := time.Millisecond; ; pause *= 2 {
 		err := descriptors.Retry(func() error { return os.RemoveAll(name) })

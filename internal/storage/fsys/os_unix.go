@@ -34,7 +34,7 @@ func (osFS) Usage(name string) (Usage, error) {
 		if errors.Is(err, unix.EINTR) {
 			continue
 		}
-		if err == nil && s.Blocks == 0 { // as on many FUSE file systems, which aren't full
+		if err == nil && s.Blocks == 0 { // many FUSE file systems report no size; that doesn't mean full
 			err = errors.ErrUnsupported
 		}
 		if err != nil {
@@ -52,7 +52,7 @@ func usageOf(s *unix.Statfs_t) Usage {
 		Free: free * blockSize(s), Total: uint64(s.Blocks) * blockSize(s),
 		FreeInodes: uint64(max(s.Ffree, 0)), Inodes: uint64(s.Files),
 	}
-	if u.FreeInodes >= u.Inodes { // not even the root directory is counted, so the numbers are constants, as in VirtualBox
+	if u.FreeInodes >= u.Inodes { // made-up numbers, as in VirtualBox: even the root directory would use an inode
 		u.FreeInodes, u.Inodes = 0, 0
 	}
 	return u

@@ -70,7 +70,7 @@ func newTempFile(fs FS, dir string, size int64, unlink bool) (*TempFile, error) 
 	if f, ok := f.(OSFile); ok && unlink {
 		if again := fmt.Sprint(procFD, "/", f.Fd()); isFile(fs, again, f) && fs.Remove(path) == nil {
 			t.Path, t.unlinked = again, true
-			if _, err := ReadFile(fs, again); err != nil { // shared folders find even an open file by its name
+			if _, err := ReadFile(fs, again); err != nil { // a VM's shared folder can't reopen a deleted file
 				t.Close()
 				return newTempFile(fs, dir, size, false)
 			}

@@ -89,7 +89,7 @@ func detect(start []byte, isSnapshot func(start []byte) bool) Format {
 		return Xz
 	case has(0, "PK\x03\x04"), has(0, "PK\x05\x06"):
 		return Zip
-	case isSnapshot(start): // last: compressed data may happen to have bbolt's magic number at the same offset
+	case isSnapshot(start): // checked last, because compressed data may have bbolt's magic number by chance
 		return plainSnapshot
 	}
 	return ""

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// LastError returns the last error in the output of muster under etcd's flags, and its advice on further lines. It
-// returns "" if the output has none.
+// LastError returns the last error in the JSON log that muster writes under etcd's flags, followed by the error's
+// advice on further lines. It returns "" if output has no error.
 func LastError(output string) (message string) {
 	for line := range strings.Lines(output) {
 		var record struct{ Level, Error, Advice string }
