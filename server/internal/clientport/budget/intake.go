@@ -20,6 +20,8 @@ const (
 	connParts = 4
 	// maxReceiveTime is the time after which a request that is still being received counts as slow.
 	maxReceiveTime = 200 * time.Millisecond
+	// idleBytes is the least that a busy connection receives in maxReceiveTime. It is more than a few pings need.
+	idleBytes = 4 << 10
 )
 
 // Intake limits the memory used by requests in flight. It is safe for concurrent use.
@@ -81,7 +83,7 @@ func (r *Inbound) Begun() bool { return r.intake != nil }
 // turns, and each connection's requests are served in order. Whether or not the request then arrives, the caller must
 // call received with the number of bytes that it actually needs.
 func (r *Inbound) Reserve(ctx context.Context, flow fair.Flow, n int64) (received func(n int64), _ error) {
-	in, connBytes := r.intake, max(r.intake.largeBytes/connParts, 1)
+	in, conn, connBytes := r.intake, r.conn, max(r.intake.largeBytes/connParts, 1)
 	in.mu.Lock()
 	c := in.conns[r.conn]
 	if c.receiving == nil {
@@ -100,22 +102,47 @@ func (r *Inbound) Reserve(ctx context.Context, flow fair.Flow, n int64) (receive
 		return nil, err
 	}
 	// Move a slow receive to a separate memory pool, so that a slow or vanished client can't block other clients.
-	isSlow := make(chan bool, 1)
+	isSlow, arrived := make(chan bool, 1), make(chan struct{})
 	timer := time.AfterFunc(maxReceiveTime, func() {
 		ok := in.slow.TryAcquire(n)
 		if isSlow <- ok; ok {
 			in.large.add(n)
 		}
+		// A proxy such as HAProxy stops a whole connection while one of its requests stays unread. This request then
+		// waits for a later one, which must not wait for it in turn.
+		awaitIdle(conn, arrived)
+		c.receiving.Release(onConn)
 	})
 	return func(needed int64) {
-		c.receiving.Release(onConn)
-		if r.large = needed; !timer.Stop() && <-isSlow {
+		close(arrived)
+		quick := timer.Stop()
+		if quick {
+			c.receiving.Release(onConn)
+		}
+		if r.large = needed; !quick && <-isSlow {
 			in.slow.Release(n)
 		} else {
 			needed -= n
 		}
 		in.large.add(-needed)
 	}, nil
+}
+
+// awaitIdle returns when conn has received hardly anything for maxReceiveTime, or when done is closed.
+func awaitIdle(conn Conn, done <-chan struct{}) {
+	counter, ok := conn.(interface{ Received() int64 })
+	if !ok {
+		<-done
+		return
+	}
+	for before := int64(-idleBytes); counter.Received()-before >= idleBytes; {
+		before = counter.Received()
+		select {
+		case <-done:
+			return
+		case <-time.After(maxReceiveTime):
+		}
+	}
 }
 
 // Grow takes n more bytes for a request that could not reserve its size in advance. It doesn't wait, and reports

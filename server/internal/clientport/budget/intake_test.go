@@ -76,6 +76,32 @@ func TestSlowSendersDoNotStopOthers(t *testing.T) {
 	}
 }
 
+// meteredConn is a connection that receives data at a fixed rate.
+type meteredConn struct {
+	Conn
+	opened    time.Time
+	perSecond float64
+}
+
+func (c meteredConn) Received() int64 { return int64(time.Since(c.opened).Seconds() * c.perSecond) }
+
+// A proxy may send nothing more until a request that waits is read. A slow link must not get more requests at once.
+func TestIdleConnectionMayReceiveMoreRequests(t *testing.T) {
+	for perSecond, want := range map[float64]time.Duration{0: 2 * maxReceiveTime, 100: 2 * maxReceiveTime, 64 << 10: time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			in, conn := NewIntake(400, math.MaxInt64), meteredConn{newConn(), time.Now(), perSecond}
+			var wg sync.WaitGroup
+			wg.Go(func() { serve(t.Context(), in, conn, 100, time.Minute, 0) })
+			synctest.Wait()
+			if waited, _ := serve(t.Context(), in, conn, 100, 0, 0); waited != want {
+				t.Errorf("at %v bytes per second, the second request has waited %v, want %v", perSecond, waited, want)
+			}
+			wg.Wait()
+			checkEmpty(t, in)
+		})
+	}
+}
+
 func TestRequestAboveTheMemoryIsServedAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		in := NewIntake(400, math.MaxInt64)

@@ -22,7 +22,8 @@ type conn struct {
 	opened     time.Time
 	head       []byte // read already, and to be returned next
 	bytes      *ByteCounts
-	maxWrite   int // bytes written at a time; 0: any number
+	received   atomic.Int64 // bytes
+	maxWrite   int          // bytes written at a time; 0: any number
 	observer   atomic.Pointer[func(n int)]
 	outgoing   atomic.Pointer[outgoing] // nil unless the client speaks only HTTP/2
 
@@ -64,6 +65,9 @@ func (a localAddr) Remote() string { return a.conn.addr }
 
 // RemoteHost returns the client's address without the port.
 func (a localAddr) RemoteHost() string { return a.conn.host }
+
+// Received returns the number of bytes that were read from the connection.
+func (a localAddr) Received() int64 { return a.conn.received.Load() }
 
 // Age returns how long the connection with the given local address has been open, or 0 if it is not from a [Splitter].
 func Age(local net.Addr) time.Duration {
@@ -154,6 +158,7 @@ func (c *conn) read(b []byte) (int, error) {
 	}
 	n, err := c.Conn.Read(b)
 	c.bytes.Received.Add(uint64(n))
+	c.received.Add(int64(n))
 	return n, err
 }
 
