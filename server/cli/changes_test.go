@@ -225,10 +225,12 @@ func TestRepeatedChangesOfBackups(t *testing.T) {
 		s.twice("backup set --max-loss 200ms --to "+t.TempDir(), "backup hold h", "backup hold at --at-revision 2")
 		s.changes(false, "backup dismiss")
 		s.changes(false, "backup start-empty")
-		s.changes(true, "role add r")
-		s.refuses("backup hold h")
 		s.changes(true, "put /a 2")
-		s.refuses("backup hold h", "backup hold at --at-revision 3")
+		s.changes(false, "backup hold h") // the data of a busy cluster always changes between two runs of a playbook
+		if out := s.run(cmdline.ExitOK, "", "backup hold h"); !strings.Contains(out, "h already holds revision 2 of 20") {
+			t.Errorf("a repeated hold doesn't say what it holds: %s", out)
+		}
+		s.refuses("backup hold at --at-revision 3")
 		const undo = "backup undo /a --at-revision 2"
 		for line, would := range map[string]bool{undo: true, "backup set --keep 3d": true, "backup set --max-loss 200ms": false} {
 			o := outcomeOf(t, line, cmdline.ExitOK, s.run(cmdline.ExitOK, "", line+" --dry-run -o json"))

@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"github.com/spf13/cobra"
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/server/cli/internal/client"
@@ -25,7 +24,10 @@ func holdCommand(p *cmdline.Process) *cobra.Command {
 --at-hold NAME, and ` + "`muster backup list`" + ` shows it.
 
 By default, the command takes a full backup and holds that. With --at or --at-revision, it
-holds an earlier moment, which it first restores in a scratch directory.`,
+holds an earlier moment, which it first restores in a scratch directory.
+
+A hold never moves. If NAME exists, the command keeps it, and prints its revision and time.
+With --at or --at-revision, it fails if NAME holds another moment.`,
 	}
 	source := (&Source{Process: p, Flags: cmd.Flags()}).WithKeys().WithMoment().WithScratch()
 	return sourceCommand(source, cmd, func(ctx context.Context, s *client.Session, args []string) error {
@@ -37,10 +39,13 @@ holds an earlier moment, which it first restores in a scratch directory.`,
 		if err != nil {
 			return err
 		}
-		if len(source.MomentFlags()) == 0 {
-			err = backUpForHold(ctx, p, s, old)
-		} else {
+		switch {
+		case len(source.MomentFlags()) > 0:
 			err = cmdline.Interruptible(ctx, func(ctx context.Context) error { return source.Locate(ctx, s, &h) })
+		case old != nil:
+			h = *old // the member checks that its files still exist
+		default:
+			err = backUpForHold(ctx, p, s)
 		}
 		if err != nil {
 			return err
@@ -51,7 +56,8 @@ holds an earlier moment, which it first restores in a scratch directory.`,
 		if err != nil {
 			return err
 		}
-		s.AlreadySo(old != nil && old.Position == held.Position, "%s", held.Done)
+		s.AlreadySo(old != nil && old.Position == held.Position,
+			"%s already holds revision %d of %s", held.Name, held.Revision, cmdline.LocalTime(held.Time))
 		held.Done = cmp.Or(s.Already, held.Done)
 		if held.Warning != "" {
 			cmdline.Printf(p.Err, "warning: %s\n", held.Warning)
@@ -71,17 +77,8 @@ func findHold(ctx context.Context, s *client.Session, name string) (*archive.Hol
 	return nil, err
 }
 
-// backUpForHold takes a full backup for a hold, which is a named restore point that doesn't expire. old is the existing
-// hold of that name, or nil. If keys have changed since old, it returns an error and takes no backup.
-func backUpForHold(ctx context.Context, p *cmdline.Process, s *client.Session, old *archive.Hold) error {
-	if old != nil {
-		conn := s.Conn()
-		defer conn.Close()
-		if now, _ := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}); now.GetHeader().GetRevision() > old.Revision {
-			return cmdline.WithHint(fmt.Errorf("%s already holds revision %d", old.Name, old.Revision),
-				"Choose another name, or run: muster backup release "+old.Name)
-		}
-	}
+// backUpForHold takes a full backup for a hold, which is a named restore point that doesn't expire.
+func backUpForHold(ctx context.Context, p *cmdline.Process, s *client.Session) error {
 	request, err := s.WithTimeout(ctx, s.Backups().Now)
 	if err != nil {
 		return err
