@@ -203,6 +203,10 @@ func TestCheckLeavesEtcdsDirectoryAlone(t *testing.T) {
 			t.Errorf("exit code %d, want %d and %q:\n%s", code, want, message, stderr)
 		}
 	}
+	m.restore()
+	m.check(os.Mkdir(m.path("log"), 0o700)) // for etcd's --log-outputs
+	expect(cmdline.ExitUsage, "Rename it")
+	m.check(os.RemoveAll(m.dir))
 	m.serveAlone()
 	expect(cmdline.ExitOK, "")
 	m.check(os.RemoveAll(m.path("member")))

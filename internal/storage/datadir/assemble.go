@@ -116,11 +116,21 @@ func moveUp(fs fsys.FS, path, within string) error {
 // identity file and the lock file.
 var assembled = []string{stateFile, peersFile, logDir, snapshotDir, machineDir}
 
-// checkVacant returns ErrOccupied if path contains any of a node's files, except leftovers of an interrupted Assemble.
+// checkVacant returns ErrOccupied if path has an [Obstacle].
 func checkVacant(fs fsys.FS, path string) error {
+	name, err := Obstacle(fs, path)
+	if name != "" {
+		return fmt.Errorf("%w: %s holds %q; choose one that is empty or missing", ErrOccupied, path, name)
+	}
+	return err
+}
+
+// Obstacle returns the name of a file in path that prevents [Assemble], or "". That is any name that a node uses,
+// except for the leftovers of an interrupted Assemble.
+func Obstacle(fs fsys.FS, path string) (string, error) {
 	names, err := fs.List(path)
 	if err != nil {
-		return fmt.Errorf("list data directory: %w", err)
+		return "", fmt.Errorf("list data directory: %w", err)
 	}
 	var leftovers []string
 	if isStaging(fs, filepath.Join(path, assemblyDir)) {
@@ -128,10 +138,10 @@ func checkVacant(fs fsys.FS, path string) error {
 	}
 	for _, name := range slices.Concat([]string{identityFile, assemblyDir, retiringDir}, ownFiles) {
 		if slices.Contains(names, name) && !slices.Contains(leftovers, name) {
-			return fmt.Errorf("%w: %s holds %q; choose one that is empty or missing", ErrOccupied, path, name)
+			return name, nil
 		}
 	}
-	return nil
+	return "", nil
 }
 
 // removeAssembled removes the files of an interrupted Assemble. The staging subdirectory

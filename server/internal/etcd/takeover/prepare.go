@@ -31,6 +31,7 @@ import (
 	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/ballast"
+	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/backup/restore"
 	"github.com/musterhq/muster/server/internal/etcd/etcddir"
@@ -192,6 +193,7 @@ func (s Start) withEtcdFiles(ctx context.Context, r *memberRecord, now memberDir
 		isNew = now.Created.After(recovery.LastStart(dir))
 	}
 	alone := s.givesUp(ctx, seeds(etcd))
+	obstacle, _ := datadir.Obstacle(fsys.OS, dir) // the import reports the error
 	switch _, isMember := etcd.Members[etcd.Self]; {
 	case hasNode(dir) && !(etcd.Restored && isNew && now.mark.ID == ""):
 		return s.refuseTwoHistories(etcd)
@@ -199,6 +201,9 @@ func (s Start) withEtcdFiles(ctx context.Context, r *memberRecord, now memberDir
 		return s.refuseCluster(etcd)
 	case etcd.HasV2Keys:
 		return s.refuseV2()
+	case obstacle != "" && !hasNode(dir):
+		return refuse(fmt.Errorf("%s exists, and muster needs that name for its own files", s.path(obstacle)),
+			"Rename it, and try again. etcd's files are unchanged.")
 	case r.dryRun:
 		return errNewData
 	}
