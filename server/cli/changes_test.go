@@ -161,7 +161,7 @@ func TestRepeatedChangesOfMembers(t *testing.T) {
 		s.changes(false, "promote b")
 		s.changes(false, "approve 127.0.0.1:7002")
 		id := members[2].Node().Status().Self.ID
-		s.twice("remove c")
+		s.twice("remove c", "remove "+members[0].Node().Status().Announced[0].ID.String())
 		s.changes(false, "remove "+id.String())
 		s.refuses("remove cc", "remove 0123456789abcdef", "promote c", "transfer c")
 		members[1].Close()

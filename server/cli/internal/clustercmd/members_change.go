@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/service/outage"
@@ -91,6 +92,7 @@ removes it too, so give the ID in a script.
 			t, found := findTombstone(ctx, s, args[0])
 			done.ID = t.ID
 			s.AlreadySo(found, "%s (%s) was removed earlier", t.Name, t.ID)
+			s.AlreadySo(!found && wasWithdrawn(ctx, s, args[0]), "the announced member (%s) was removed earlier", args[0])
 		}
 		return s.PrintDone(done, err)
 	})
@@ -115,6 +117,20 @@ func findTombstone(ctx context.Context, s *client.Session, arg string) (last clu
 		}
 	}
 	return last, found
+}
+
+// wasWithdrawn reports whether the member's recent events include the removal of the announcement with this ID. An
+// announcement leaves no tombstone.
+func wasWithdrawn(ctx context.Context, s *client.Session, arg string) bool {
+	type recorded struct {
+		Kind  string
+		Event struct{ ID any }
+	}
+	id, err := cluster.ParseNodeID(arg)
+	events, _ := admin.Get[[]recorded](ctx, &s.Client.Client, "/v1/events")
+	return err == nil && slices.ContainsFunc(events, func(r recorded) bool {
+		return r.Kind == event.AnnouncementWithdrawn{}.Kind() && r.Event.ID == id.String()
+	})
 }
 
 // Leave returns the command `muster leave`.
