@@ -24,7 +24,7 @@ func Lock(p *cmdline.Process) *cobra.Command {
 		Long: `Wait for a lock, and hold it while COMMAND runs. The exit code is that of COMMAND. Without a
 command, print the key of the lock, and hold it until interrupted.
 
-COMMAND gets the variables ETCD_LOCK_KEY and ETCD_LOCK_REV, and can't read from the terminal.
+COMMAND gets the variables ETCD_LOCK_KEY and ETCD_LOCK_REV, and an empty standard input.
 
 The work ends with the lock. When COMMAND exits, the processes that it has left get SIGTERM, and
 then SIGKILL. So does COMMAND, shortly before a lock expires that can't be renewed. If somebody
