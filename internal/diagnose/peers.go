@@ -59,6 +59,8 @@ func linkProblem(s *State, p Peer) Reason {
 		return Reason{}
 	case p.Refusal == nil && p.Hears() && p.For >= reportDelay:
 		return OneWayLink(node, millis(p.For), p.Err, p.Addr, name)
+	case p.Refusal == nil && !p.Hears(): // the connection to a frozen peer stays open for some seconds
+		return PeerUnreachable(node, millis(max(p.For, p.Silence())), p.Err)
 	case p.Refusal == nil:
 		return PeerUnreachable(node, millis(p.For), p.Err)
 	case p.Refusal.Code == wire.RefusedOldGeneration && !p.OwnRefusal:
