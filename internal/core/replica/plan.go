@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
@@ -146,15 +147,24 @@ func (pl *planner) memberState(m cluster.Member, pr tracker.Progress) membership
 }
 
 // tooEarlyToRefuse reports whether the reason for refusing a request may be wrong, so that the request should be
-// retried. Just after an election or a lost message, the leader doesn't know which members are up. A new leader also
-// doesn't know which learners are ready to vote. That is common when a leader is removed, because it first transfers
-// its leadership.
+// retried. Just after an election or a lost message, the leader doesn't know which members are up. It also may not know
+// yet whether a learner is ready to vote.
 func (pl *planner) tooEarlyToRefuse(why *event.Reason) bool {
 	switch why.Code {
 	case reasoncode.NoQuorum, reasoncode.WouldLoseQuorum, reasoncode.NoCandidate:
 		return pl.peers.awaitsResponses()
 	case reasoncode.BelowFloor, reasoncode.LastVoter:
-		return pl.tick-pl.peers.began <= uint64(2*pl.cfg.ElectionTicks) && len(pl.conf.GetLearners()) > 0
+		return slices.ContainsFunc(pl.conf.GetLearners(), func(id uint64) bool { return pl.mayBeReadySoon(cluster.NodeID(id)) })
 	}
 	return false
+}
+
+// mayBeReadySoon reports whether the leader has observed a learner too briefly to judge it. That is common in a
+// replacement: the new member has just joined or caught up, or the removed leader has just transferred its leadership.
+func (pl *planner) mayBeReadySoon(id cluster.NodeID) bool {
+	p, election := pl.peers.known[id], uint64(pl.cfg.ElectionTicks)
+	if pl.tick-pl.peers.began <= 2*election {
+		return true
+	}
+	return p.active(pl.tick, pl.cfg.ElectionTicks) && (pl.tick-p.since <= 2*election || !p.caughtUp && pl.tick-p.began < election)
 }

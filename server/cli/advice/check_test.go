@@ -127,6 +127,19 @@ var checkCases = map[string]func(w *world){
 		w.run("n1", "remove n3")
 		w.saysYes("n2", settles)
 	},
+	"a machine can be replaced as soon as the cluster is whole": func(w *world) {
+		w.found(three)
+		time.Sleep(time.Minute)
+		for i, old := range []string{"n2", "n1"} { // a follower, and the leader
+			next := []string{"n4", "n5"}[i]
+			w.start(next)
+			w.saysYes(next, settles)
+			w.run(next, "remove "+old)
+			w.stop(old)
+			w.saysYes(next, settles)
+			time.Sleep(time.Minute)
+		}
+	},
 	"five voters can spare two": func(w *world) {
 		w.found("n1 n2 n3 n4 n5")
 		w.stop("n5")
