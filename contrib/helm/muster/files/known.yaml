@@ -22,6 +22,7 @@ flags:
   bcrypt-cost: int
   cache-bytes: size
   cert-ttl: duration
+  check: bool
   cipher-suites: strings
   client-cert-allowed-cn: strings
   client-cert-allowed-hostname: strings
