@@ -3,6 +3,7 @@ package drill
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -262,6 +263,9 @@ func (c *client) contradiction(m *member) error {
 			}
 		} else if s := m.Server(); body != "" && s != nil {
 			c.reach(redHealth)
+			if leader := c.leader().Server(); leader != nil && strings.Contains(body, "min-copies") {
+				s = leader // only the leader reports this reason, and `muster why` shows it at any member
+			}
 			if len(s.Why()) == 0 {
 				return fmt.Errorf("`muster why` has no reason for: %w", err)
 			}

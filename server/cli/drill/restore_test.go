@@ -2,6 +2,7 @@ package drill
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -124,13 +125,15 @@ func (r *run) checkRestorePoints() error {
 	for _, series := range all {
 		if series.Name == status.Series {
 			err = errors.Join(err, r.checkMoment(dir, series, archive.Moment{Revision: last}, last))
-			for _, h := range status.Holds {
+		}
+		for _, h := range status.Holds {
+			if cmp.Or(h.Series, status.Series) == series.Name {
 				r.reach(holdRestored)
 				err = errors.Join(err, r.checkMoment(dir, series, h.Moment(), h.Revision))
 			}
-			if r.options.retention { // a random point may be deleted meanwhile; see checkRetention
-				continue
-			}
+		}
+		if r.options.retention { // a random point may be deleted meanwhile; see checkRetention
+			continue
 		}
 		if windows := series.Windows(); len(windows) > 0 {
 			w := pick(r.dice, windows...)
