@@ -157,7 +157,8 @@ var Sections = []Section{
 		{Pattern: "POST /v1/backup/release", Command: "`backup release`",
 			Doc: "`name`"},
 		{Pattern: "GET /v1/backup/list", Rule: Rule{Root, Latest, Read, Keep}, Command: "`backup list`",
-			Doc: "the periods that can be restored, and the full backups. Here and below, `?series=` selects one of the status's `earlier`."},
+			Doc: "the periods that can be restored, and the full backups. " +
+				"Here and below, `?series=` selects a series from the status field `earlier`."},
 		{Pattern: "GET /v1/backup/files", Rule: rootReads, Command: "`backup undo`, `backup export`",
 			Doc: "`files` of the cluster's series in `?folder=` whose names follow `?after=`, and whether there are `more`. " +
 				"With `?limit=`, at most that many, and none in folders below."},
