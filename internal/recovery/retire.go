@@ -25,6 +25,13 @@ func LastStart(dir string) time.Time {
 	return t
 }
 
+// Obstacle returns the name of a file that prevents a restore into dir. It returns "" if there is none, or if dir can't
+// be read.
+func Obstacle(dir string) string {
+	name, _ := datadir.Obstacle(fsys.OS, dir)
+	return name
+}
+
 // Retire moves a stopped node's files into a new subdirectory of dir, to free dir for a new node or a restore; see
 // [datadir.Retire]. Errors: ErrData if the node is running, ErrDisk.
 func Retire(dir, name string) (moved bool, err error) {

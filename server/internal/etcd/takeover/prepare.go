@@ -31,7 +31,6 @@ import (
 	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/ballast"
-	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/backup/restore"
 	"github.com/musterhq/muster/server/internal/etcd/etcddir"
@@ -193,7 +192,7 @@ func (s Start) withEtcdFiles(ctx context.Context, r *memberRecord, now memberDir
 		isNew = now.Created.After(recovery.LastStart(dir))
 	}
 	alone := s.givesUp(ctx, seeds(etcd))
-	obstacle, _ := datadir.Obstacle(fsys.OS, dir) // the import reports the error
+	obstacle := recovery.Obstacle(dir)
 	switch _, isMember := etcd.Members[etcd.Self]; {
 	case hasNode(dir) && !(etcd.Restored && isNew && now.mark.ID == ""):
 		return s.refuseTwoHistories(etcd)
