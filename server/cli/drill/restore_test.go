@@ -132,7 +132,7 @@ func (r *run) checkRestorePoints() error {
 				err = errors.Join(err, r.checkMoment(dir, series, h.Moment(), h.Revision))
 			}
 		}
-		if r.options.retention { // a random point may be deleted meanwhile; see checkRetention
+		if r.options.retention && series.Name == status.Series { // a random point may be deleted meanwhile; see checkRetention
 			continue
 		}
 		if windows := series.Windows(); len(windows) > 0 {
