@@ -222,8 +222,8 @@ func (f engineFile) Sync() error {
 // failures have other error numbers.
 func (f engineFile) SyncData() error { return f.sync(func() error { return repeat(f.File.SyncData) }) }
 
-// SyncTo implements vfs.File. It only starts writing back early, and Sync follows, so a refusal by a sandbox or a file
-// system is ignored. Any other error may report a lost write, which Linux wouldn't report again to Sync.
+// SyncTo implements vfs.File. It ignores the error "not supported", because the call only starts writeback early, and
+// Sync follows. Any other error may report a lost write, which Linux wouldn't report again to Sync.
 func (f engineFile) SyncTo(length int64) (full bool, err error) {
 	err = f.sync(func() error {
 		return repeat(func() error {

@@ -174,8 +174,8 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 	return m, nil
 }
 
-// Check returns an error if [New], the founding or the other members would refuse cfg. It changes nothing, and reads
-// only cfg.Disk.State and cfg.Disk.Pin. If the node may found a cluster, Check assumes that there is none to join.
+// Check returns an error if a node with cfg would fail to start, to found a cluster or to rejoin its cluster. It only
+// reads cfg.Disk.State and cfg.Disk.Pin. If the node may found a cluster, Check assumes that there is none to join.
 func Check(cfg Config) error {
 	m := assemble(cfg, cfg.Disk, nil)
 	if _, err := m.disk.State.LoadState(&m.state); err != nil {

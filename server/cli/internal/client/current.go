@@ -30,7 +30,7 @@ func (c *Client) Current[T any](ctx context.Context, read func(context.Context) 
 }
 
 // Compare calls change and returns its result. It calls read, which must be linearizable, before and after change. If
-// the two states are equal, it passes the message already to [cmdline.Printer.AlreadySo].
+// the two states are equal, it marks the command as having changed nothing. The argument already is then the message.
 func (s *Session) Compare[State, Result any](
 	ctx context.Context, read func(context.Context) (State, error), change func(context.Context) (Result, error), already string,
 ) (result Result, _ error) {

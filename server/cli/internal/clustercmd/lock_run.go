@@ -73,7 +73,7 @@ func (l *heldLock) Run(p *cmdline.Process, command []string, env ...string) erro
 		}
 	}()
 	extend := func(stop time.Time) {
-		// Convert to wall time only now, in case the clock was set. The write fails if the guard has exited.
+		// Read the wall clock anew, because it may have jumped since the renewal. The write fails if the guard has exited.
 		d := deadline{Term: time.Now().Add(time.Until(stop)).UnixNano(), Grace: l.grace * 3 / 4}
 		_ = binary.Write(deadlines, binary.BigEndian, d)
 	}

@@ -30,10 +30,10 @@ func Changes(flags *pflag.FlagSet) {
 	flags.BoolVar(&o.mustChange, "must-change", false, fmt.Sprintf("exit with %d if there is nothing to change", ExitUnchanged))
 }
 
-// AlreadySo records, if holds is true, that the command has nothing to change: the requested state existed already.
-// format describes that state. holds must come from an up-to-date read, or from the cluster's response.
-func (o *Printer) AlreadySo(holds bool, format string, args ...any) {
-	if holds {
+// AlreadySo marks the command as having changed nothing if exists is true, which means that the requested state existed
+// already. format describes that state. exists must come from an up-to-date read, or from the cluster's response.
+func (o *Printer) AlreadySo(exists bool, format string, args ...any) {
+	if exists {
 		o.Unchanged, o.Already = true, "nothing was changed: "+fmt.Sprintf(format, args...)
 	}
 }

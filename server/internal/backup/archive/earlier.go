@@ -14,7 +14,7 @@ import (
 // Cause says why a series has replaced its parent.
 type Cause string
 
-// The causes.
+// These are the values of [Cause].
 const (
 	Restored  Cause = ""         // a new cluster, which may run beside the original; also if the cause is unknown
 	Recovered Cause = "recovery" // the same cluster, after it has lost its quorum

@@ -20,7 +20,7 @@ const (
 	connParts = 4
 	// maxReceiveTime is the time after which a request that is still being received counts as slow.
 	maxReceiveTime = 200 * time.Millisecond
-	// idleBytes is the least that a busy connection receives in maxReceiveTime. It is more than a few pings need.
+	// A connection is idle if it receives fewer than idleBytes in maxReceiveTime. Pings alone stay below that.
 	idleBytes = 4 << 10
 )
 
@@ -108,8 +108,8 @@ func (r *Inbound) Reserve(ctx context.Context, flow fair.Flow, n int64) (receive
 		if isSlow <- ok; ok {
 			in.large.add(n)
 		}
-		// A proxy such as HAProxy stops a whole connection while one of its requests stays unread. This request then
-		// waits for a later one, which must not wait for it in turn.
+		// A proxy such as HAProxy sends nothing more on a connection while one of its requests stays unread. So admit the
+		// next request once the connection is idle, or the two requests would deadlock.
 		awaitIdle(conn, arrived)
 		c.receiving.Release(onConn)
 	})

@@ -38,7 +38,7 @@ func AlarmService(m *service.Member, record func(kind, text string), own func() 
 	}
 }
 
-// WhyAlarm explains what the alarms prevent, and how to clear them. Alarms NOSPACE with the same cause share one
+// WhyAlarm explains what the alarms prevent, and how to clear them. NOSPACE alarms with the same cause share one
 // reason. shortageOf returns a member's [Shortage].
 func WhyAlarm(st *cluster.Status, alarms []*pb.AlarmMember, shortageOf func(cluster.NodeID) Shortage) []event.Reason {
 	voters := 0
