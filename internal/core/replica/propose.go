@@ -30,38 +30,44 @@ type proposals struct {
 type rejection struct{ term, tick uint64 }
 
 type proposal struct {
-	id     wire.RequestID
-	cmd    []byte
-	fenced bool // see ProposeInTerm
+	id      wire.RequestID
+	cmd     []byte
+	fenced  bool // only this leader may append the command; see ProposeInTerm and markInFlight
+	follows bool // the command belongs to the same batch as the one with the previous number
 }
 
-// Propose queues a command and returns its number. The caller must not change cmd
-// afterwards.
-func (r *Replica) Propose(cmd []byte) uint64 { return r.proposals.add(cmd) }
+// Propose queues a batch of at least one command, and returns the number of the first. The others have the following
+// numbers. The caller must not change the commands afterwards, and they must fit into one message.
+//
+// A command of a batch is committed only if all earlier ones are. That holds because only one leader gets the batch, in
+// one piece and in one term, and appends it in order.
+func (r *Replica) Propose(cmds ...[]byte) uint64 { return r.proposals.add(cmds, false) }
 
-func (p *proposals) add(cmd []byte) uint64 {
-	seq := p.next
-	p.next++
-	p.waiting = append(p.waiting, proposal{id: wire.RequestID{Origin: p.cfg.Self.ID, Seq: seq}, cmd: cmd})
-	p.bytes += int64(len(cmd))
-	return seq
+func (p *proposals) add(cmds [][]byte, fenced bool) (first uint64) {
+	first, p.waiting = p.next, slices.Grow(p.waiting, len(cmds))
+	for i, cmd := range cmds {
+		id := wire.RequestID{Origin: p.cfg.Self.ID, Seq: p.next}
+		p.waiting = append(p.waiting, proposal{id: id, cmd: cmd, fenced: fenced, follows: i > 0})
+		p.bytes += int64(len(cmd))
+		p.next++
+	}
+	return first
 }
 
-// ProposeInTerm is like Propose, but the command is dropped unless this member appends it
+// ProposeInTerm is like Propose, but a command is dropped unless this member appends it
 // to its log as the leader of the given term.
-func (r *Replica) ProposeInTerm(term uint64, cmd []byte) uint64 {
-	return r.proposals.addInTerm(term, cmd)
+func (r *Replica) ProposeInTerm(term uint64, cmds ...[]byte) uint64 {
+	return r.proposals.addInTerm(term, cmds)
 }
 
-func (p *proposals) addInTerm(term uint64, cmd []byte) uint64 {
-	seq := p.add(cmd)
-	p.waiting[len(p.waiting)-1].fenced = true
+func (p *proposals) addInTerm(term uint64, cmds [][]byte) uint64 {
+	first := p.add(cmds, true)
 	// A deposed leader's command must never reach its successor's log. Drop the command now if this member no longer
 	// leads in the given term; updateLeader drops it if leadership is lost while it is queued.
 	if p.termStart == 0 || p.basic.GetTerm() != term {
-		p.rejectWaiting(func(w proposal) bool { return w.fenced && w.id.Seq == seq })
+		p.rejectWaiting(func(w proposal) bool { return w.fenced && w.id.Seq >= first })
 	}
-	return seq
+	return first
 }
 
 // ProposeHashPoint appends an entry at which all members hash their state (see [wire.HashPoint]), if this member
@@ -72,29 +78,40 @@ func (r *Replica) ProposeHashPoint() {
 	}
 }
 
-// CancelProposal removes a queued command and returns true. If the command was already proposed or forwarded,
-// CancelProposal returns false, and the outcome is unknown.
-func (r *Replica) CancelProposal(seq uint64) bool { return r.proposals.cancel(seq) }
+// CancelProposal removes the queued batch that begins with the given number, and returns true. If a command of the
+// batch was already proposed or forwarded, CancelProposal returns false, and the outcome is unknown.
+func (r *Replica) CancelProposal(first uint64) bool { return r.proposals.cancel(first) }
 
-func (p *proposals) cancel(seq uint64) bool {
-	i := slices.IndexFunc(p.waiting, func(w proposal) bool { return w.id.Seq == seq && w.id.Origin == p.cfg.Self.ID })
+func (p *proposals) cancel(first uint64) bool {
+	i := slices.IndexFunc(p.waiting, func(w proposal) bool { return w.id.Seq == first && w.id.Origin == p.cfg.Self.ID })
 	if i < 0 {
 		return false
 	}
-	p.bytes -= int64(len(p.waiting[i].cmd))
-	p.waiting = removeAt(p.waiting, i)
+	end := p.batchEnd(i + 1)
+	for _, w := range p.waiting[i:end] {
+		p.bytes -= int64(len(w.cmd))
+	}
+	p.waiting = removeRange(p.waiting, i, end)
 	return true
 }
 
-// removeAt returns list without element i. Removing the first element takes constant
-// time. That case is common, because without a leader requests time out in the order
-// of their arrival.
-func removeAt[T any](list []T, i int) []T {
-	if i == 0 {
-		clear(list[:1])
-		return list[1:]
+// batchEnd returns the first position in p.waiting, from i on, that doesn't continue a batch.
+func (p *proposals) batchEnd(i int) int {
+	for i < len(p.waiting) && p.waiting[i].follows {
+		i++
 	}
-	return slices.Delete(list, i, i+1)
+	return i
+}
+
+// removeRange returns list without list[i:j]. Removing the first elements doesn't move the
+// others. That case is common, because without a leader requests time out in the order
+// of their arrival.
+func removeRange[T any](list []T, i, j int) []T {
+	if i == 0 {
+		clear(list[:j])
+		return list[j:]
+	}
+	return slices.Delete(list, i, j)
 }
 
 // HandleForward handles commands that a follower has forwarded to its leader. They
@@ -264,7 +281,8 @@ func (p *proposals) forward() {
 	}
 	for len(p.waiting) > 0 && p.basic.Lead != raft.None && p.basic.Lead != uint64(p.cfg.Self.ID) {
 		n, _ := p.groupLen(p.waiting)
-		run := runLen(p.waiting[:n])
+		// Never split a batch. If the first of two messages were lost, the leader would still accept the second.
+		run := p.batchEnd(runLen(p.waiting[:n]))
 		cmds := make([][]byte, run)
 		for i := range cmds {
 			cmds[i] = p.waiting[i].cmd
@@ -280,6 +298,10 @@ func (p *proposals) forward() {
 // markInFlight dequeues the first n commands once they have been proposed or forwarded. Commands that originated on
 // this member are recorded as in flight.
 func (p *proposals) markInFlight(n int) {
+	// If an entry ends within a batch, the rest must not be forwarded to a later leader, which may lack that entry.
+	for i := range p.waiting[n:p.batchEnd(n)] {
+		p.waiting[n+i].fenced = true
+	}
 	for _, w := range p.waiting[:n] {
 		p.bytes -= int64(len(w.cmd))
 		if w.id.Origin == p.cfg.Self.ID {

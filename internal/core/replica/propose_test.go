@@ -510,3 +510,59 @@ func TestFencedCommandIsNeverForwarded(t *testing.T) {
 		}
 	}
 }
+
+// largeBatch returns a batch in which each command needs its own entry.
+func largeBatch() [][]byte { return slices.Repeat([][]byte{make([]byte, 3<<10)}, 3) }
+
+// The leader accepts a message even if an earlier one was lost.
+func TestBatchIsForwardedInOneMessage(t *testing.T) {
+	w := newWorld(t, 7, 3, 3)
+	w.elect(1)
+	f := w.nodes[2].rep
+	f.Propose(largeBatch()...)
+	f.Propose(largeBatch()...)
+	var sizes []int
+	for _, o := range f.Effects().Send {
+		for _, x := range o.Batch.Forwards {
+			sizes = append(sizes, len(x.Cmds))
+		}
+	}
+	if !slices.Equal(sizes, []int{3, 3}) {
+		t.Errorf("the messages have %v commands, want 3 each", sizes)
+	}
+}
+
+// The next leader may lack the entry with the first commands of the batch.
+func TestRestOfABatchIsNeverForwarded(t *testing.T) {
+	w := newWorld(t, 7, 3, 3)
+	l := w.elect(1)
+	w.isolate(1)
+	first := l.rep.Propose(largeBatch()...)
+	if err := l.rep.proposals.proposeGroup(); err != nil {
+		t.Fatal(err)
+	}
+	if l.rep.CancelProposal(first) {
+		t.Error("a batch was canceled after its first command was proposed")
+	}
+	l.rep.Step(header{2, 1, l.rep.basic.GetTerm() + 1}.message(raftpb.MsgHeartbeat))
+	out := l.rep.Effects()
+	for _, o := range out.Send {
+		if len(o.Batch.Forwards) > 0 {
+			t.Errorf("commands were forwarded to %v", o.To)
+		}
+	}
+	if want := []Dropped{{First: first + 1, Count: 1}, {First: first + 2, Count: 1}}; !slices.Equal(out.Dropped, want) {
+		t.Errorf("dropped %v, want %v", out.Dropped, want)
+	}
+}
+
+func TestCancelRemovesOneWholeBatch(t *testing.T) {
+	r := newWorld(t, 7, 3, 3).nodes[1].rep
+	r.Propose([]byte("a"))
+	first := r.Propose(largeBatch()...)
+	r.Propose([]byte("b"), []byte("c"))
+	canceled := r.CancelProposal(first)
+	if commands, bytes := r.Waiting(); !canceled || commands != 3 || bytes != 3 {
+		t.Errorf("canceled: %v; %d commands of %d bytes wait, want 3 of 3", canceled, commands, bytes)
+	}
+}

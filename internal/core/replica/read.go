@@ -56,9 +56,9 @@ func (r *Replica) CancelRead(token uint64) { r.reads.cancel(token) }
 func (q *reads) cancel(token uint64) {
 	delete(q.ahead, token)
 	if i := slices.Index(q.batch, token); i >= 0 {
-		q.batch = removeAt(q.batch, i)
+		q.batch = removeRange(q.batch, i, i+1)
 	} else if i := slices.Index(q.waiting, token); i >= 0 {
-		q.waiting = removeAt(q.waiting, i)
+		q.waiting = removeRange(q.waiting, i, i+1)
 	}
 }
 

@@ -55,6 +55,7 @@ type Config struct {
 
 	SnapshotLogBytes int64 // size of the entries that are logged between two snapshots
 	MaxPendingBytes  int64
+	MaxGroupBytes    int // see replica.Config; 0: its default
 
 	// Surroundings returns the free disk space and the members under repair. It is called outside the event loop, while
 	// compaction of the log is delayed for a member that lags. It may be nil.
@@ -301,16 +302,18 @@ func (m *Member) LinkChanged(id cluster.NodeID, e wire.LinkEvent) {
 // The following methods call the replica's methods with the same names. The node must be
 // InCluster.
 
-func (m *Member) Propose(cmd []byte) (seq uint64)  { return m.rep.Propose(cmd) }
-func (m *Member) CancelProposal(seq uint64) bool   { return m.rep.CancelProposal(seq) }
+func (m *Member) Propose(cmds ...[]byte) uint64    { return m.rep.Propose(cmds...) }
+func (m *Member) CancelProposal(first uint64) bool { return m.rep.CancelProposal(first) }
 func (m *Member) CancelRead(token uint64)          { m.rep.CancelRead(token) }
 func (m *Member) Leader() (cluster.NodeID, uint64) { return m.rep.Leader() }
 func (m *Member) Degraded() *cluster.Degraded      { return m.rep.Degraded() }
 func (m *Member) ProposeHashPoint()                { m.rep.ProposeHashPoint() }
 
-// ProposeInTerm queues a command that is dropped unless this member leads the given term; see
+// ProposeInTerm queues commands that are dropped unless this member leads the given term; see
 // [replica.Replica.ProposeInTerm].
-func (m *Member) ProposeInTerm(term uint64, cmd []byte) uint64 { return m.rep.ProposeInTerm(term, cmd) }
+func (m *Member) ProposeInTerm(term uint64, cmds ...[]byte) uint64 {
+	return m.rep.ProposeInTerm(term, cmds...)
+}
 
 // Read begins a linearizable read and returns a number that identifies it.
 // [Watcher.ReadDone] receives that number when the read may proceed. [Member.InCluster]

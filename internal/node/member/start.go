@@ -224,6 +224,7 @@ func (m *Member) startReplica() error {
 		Policy:          m.cfg.Policy,
 		Tick:            cluster.Duration(m.cfg.Heartbeat),
 		MaxPendingBytes: m.cfg.MaxPendingBytes,
+		MaxGroupBytes:   m.cfg.MaxGroupBytes,
 		Logger:          m.cfg.Logger,
 		IsWrong:         m.cfg.IsWrong,
 	}, m.disk.Log, raftSnapshot(snap))

@@ -175,6 +175,7 @@ func (t *checker) commit(w *World, e *raftpb.Entry, s entrySum) {
 			return
 		}
 		t.once(w, c.Op, index)
+		t.inOrder(w, c, index)
 		r := registers{state: t.model}
 		t.applied[c.Op] = outcome{index: index, won: r.carryOut(c)}
 	})

@@ -15,7 +15,7 @@ import (
 )
 
 // clients holds the simulated clients, which put, get and compare-and-set a few keys through any member. Each client
-// has one operation in flight at a time.
+// has one operation, or one batch of them, in flight at a time.
 type clients struct {
 	w       *World
 	ops     []*attempt // in the order in which they were sent
@@ -32,6 +32,7 @@ type attempt struct {
 	seq    uint64
 	tries  int
 	over   bool
+	batch  bool   // the command is one of a batch, and is not proposed again
 	before uint64 // for a read: highest committed index when it was sent
 
 	// These fields are used only in runs with the etcd-compatible store.
@@ -72,6 +73,10 @@ func (c *clients) act(client int) {
 	}
 	if c.w.plan.keyspace {
 		c.request(client, p)
+		return
+	}
+	if c.w.plan.batches && c.w.rng.IntN(4) == 0 {
+		c.proposeBatch(client, p)
 		return
 	}
 	a := c.attempt(client, p)
@@ -186,7 +191,7 @@ func (a *attempt) read(index uint64) {
 func (a *attempt) rejected(overloaded bool) {
 	switch {
 	case a.over:
-	case overloaded || a.tries > 3 || !a.p.alive():
+	case overloaded || a.batch || a.tries > 3 || !a.p.alive():
 		a.end(history.DidNot)
 	default:
 		a.w.saw(forwardRejected)

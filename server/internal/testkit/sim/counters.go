@@ -37,6 +37,8 @@ var (
 	streamCut            = expect("a stream of a snapshot was cut")
 	streamUnreported     = expect("the end of a stream was not reported")
 	forwardRejected      = expect("a forwarded command was rejected")
+	batchApplied         = expect("a batch of commands was applied")
+	batchFailed          = expect("a batch of commands was dropped or canceled")
 	unknownHappened      = expect("an unknown outcome had happened")
 	unknownDidNot        = expect("an unknown outcome had not happened")
 	staleLeaderAsked     = expect("a leader that others had deposed was asked for a read")

@@ -6,7 +6,7 @@
 //
 // In one run of five the state machine is package kv's store, with watches and
 // leases. Its files are not on the simulated disks. In the other runs it holds a few
-// registers.
+// registers. In another run of five, the clients also propose batches of commands (batches.go).
 //
 // The simulator is below server/ because it runs the server's package lessor, which Go lets no other folder
 // import. The lessor renews leases without a quorum, and that is safe only with the timing of the core's

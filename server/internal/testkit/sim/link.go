@@ -103,6 +103,13 @@ func (p *process) send(to cluster.NodeID, b *wire.Batch) {
 			p.node.w.checker.checkWitnessGets(p, x)
 		}
 	}
+	if p.node.w.plan.batches && len(b.Forwards) > 1 { // the transport may put each into its own frame
+		p.send(to, &wire.Batch{Forwards: b.Forwards[:1]})
+		rest := *b
+		rest.Forwards = b.Forwards[1:]
+		p.send(to, &rest)
+		return
+	}
 	enc, err := wire.AppendBatch(nil, b)
 	if err != nil {
 		p.node.w.fail("%s: encode a batch: %v", p, err)

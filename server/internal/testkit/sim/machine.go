@@ -19,6 +19,7 @@ type command struct {
 	Key   string       `json:"key"`
 	Value string       `json:"value"`
 	Old   string       `json:"old,omitempty"`
+	After int          `json:"after,omitempty"` // number of the previous operation of its batch, or 0
 }
 
 func (c command) encode() []byte {

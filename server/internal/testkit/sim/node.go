@@ -233,7 +233,7 @@ func (p *process) boot() error {
 		Self: p.self, Epoch: id.Epoch, Boots: id.Boots, Cluster: clusterName, Mode: n.mode, Seeds: n.seeds, Expect: n.w.plan.expect, Nonce: nonce[:16], Version: "sim",
 		Heartbeat: heartbeat, ElectionTicks: electionTicks, ListenFor: listenFor, Tokens: n.tokens,
 		Policy: w.plan.policy, Features: wire.LibraryFeatures,
-		SnapshotLogBytes: w.plan.snapshotBytes, MaxPendingBytes: 1 << 20,
+		SnapshotLogBytes: w.plan.snapshotBytes, MaxPendingBytes: 1 << 20, MaxGroupBytes: w.plan.groupBytes(),
 		Disk: member.Disk{Log: p.log, Snapshots: p.store, State: dir, Machine: p.machine, Opened: opened},
 	}, p)
 	if err != nil {

@@ -76,6 +76,7 @@ type plan struct {
 	linkDelay     instant                    // between the two regions, in one direction; 0 without regions
 	policy        cluster.Policy             // policy in the configuration of every node
 	keyspace      bool                       // the state machine is an etcd-compatible store
+	batches       bool                       // clients also propose batches of commands
 	roles         [maxNodes]cluster.NodeRole // of the machines
 	defaultGrace  bool                       // the lessors use the times of real members; set only by scenarios
 	measuresLag   bool                       // members measure their replication lag; set only by scenarios
@@ -88,6 +89,7 @@ const keyspaces = 5
 func newPlan(seed uint64) plan {
 	r := rand.New(rand.NewPCG(seed, 1))
 	p := plan{founders: 3, voters: 5, snapshotBytes: 1500 + r.Int64N(6000), clients: 2 + r.IntN(4), keyspace: seed%keyspaces == 2}
+	p.batches = seed%keyspaces == 0
 	switch r.IntN(10) {
 	case 0:
 		p.founders = 1
