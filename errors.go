@@ -18,6 +18,10 @@ var (
 	// later. Retry it only if it is idempotent.
 	ErrUnknownOutcome = live.ErrUnknownOutcome
 
+	// ErrSkipped is the outcome of a command that [Node.ProposeAll] has not applied, because an earlier command has
+	// failed. The command had no effect.
+	ErrSkipped = live.ErrSkipped
+
 	// ErrNotLeader means that no leader was available. The request had no effect.
 	ErrNotLeader = live.ErrNotLeader
 

@@ -21,7 +21,7 @@ import (
 // # Start here
 //
 //   - Wait for the cluster: [Node.Ready].
-//   - Write and read: [Node.Propose], [Node.ReadIndex].
+//   - Write and read: [Node.Propose], [Node.ProposeAll], [Node.ReadIndex].
 //   - Work on the leader: [Node.Lead].
 //   - Observe: [Node.Status], [Node.Why], [Node.Done], [Node.Err].
 //   - Back up and upgrade: [Node.Backup], [Node.RequireVersion].
@@ -87,6 +87,57 @@ func (n *Node) Propose(ctx context.Context, command []byte) (statemachine.Result
 		return nil, fmt.Errorf("%w: %w", ErrUnknownOutcome, differs)
 	}
 	return result, n.Explain(err)
+}
+
+// Outcome is the outcome of one of several commands. Its fields are what a call with only that command would return.
+type Outcome[R any] struct {
+	Result R
+	Err    error
+}
+
+// ProposeAll replicates many commands in order, and returns an outcome for each. It is like calling [Node.Propose] for
+// one command after another until one fails, but much faster. The caller must not change the commands afterwards.
+//
+// A command is applied at most once, and only after all earlier ones. The call is not atomic, and the commands of other
+// callers may be applied in between. Any number of commands may be passed: ProposeAll sends them in batches that the
+// cluster can apply promptly, so ctx should allow the time for all of them.
+//
+// The error is nil if all commands were applied. Otherwise it is the error of the first command that has failed, and
+// the outcomes are, in this order:
+//
+//   - a nil Err for each command that was applied;
+//   - that error, which is one of those of Propose. [ErrUnknownOutcome] is repeated for each command that may be applied;
+//   - [ErrSkipped] for the other commands, which were not applied and will not be.
+func (n *Node) ProposeAll(ctx context.Context, commands [][]byte) ([]Outcome[statemachine.Result], error) {
+	outcomes := make([]Outcome[statemachine.Result], len(commands))
+	for done := 0; done < len(commands); {
+		results, unknown, err := n.proposeSome(ctx, commands[done:])
+		for _, result := range results {
+			outcomes[done].Result = result
+			done++
+		}
+		if err != nil {
+			for i := done; i < len(outcomes); i++ {
+				if outcomes[i].Err = err; i >= done+max(unknown, 1) {
+					outcomes[i].Err = ErrSkipped
+				}
+			}
+			return outcomes, err
+		}
+	}
+	return outcomes, nil
+}
+
+// proposeSome adds the checks of [Node.Propose] to [node.Node.ProposeSome].
+func (n *Node) proposeSome(ctx context.Context, commands [][]byte) (results []statemachine.Result, unknown int, err error) {
+	if err := n.CheckState(); err != nil {
+		return nil, 0, err
+	}
+	results, unknown, err = n.node().ProposeSome(ctx, commands)
+	if differs := n.CheckState(); len(results) > 0 && differs != nil {
+		return nil, len(results) + unknown, fmt.Errorf("%w: %w", ErrUnknownOutcome, differs)
+	}
+	return results, unknown, n.Explain(err)
 }
 
 // ReadIndex waits until this member's state machine has applied everything that was committed

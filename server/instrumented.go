@@ -59,12 +59,7 @@ func (n instrumentedNode) Propose(ctx context.Context, command []byte) (statemac
 }
 
 // Commit wraps [private.Node.Commit] with the same metrics and timestamps as Propose.
-func (n instrumentedNode) Commit(ctx context.Context, command []byte) (uint64, error) {
-	return n.count(n.member.Commit(ctx, n.stamp(ctx, command)))
-}
-
-// CommitAll wraps [private.Node.CommitAll] with the same metrics and timestamps as Propose.
-func (n instrumentedNode) CommitAll(ctx context.Context, commands [][]byte) (uint64, error) {
+func (n instrumentedNode) Commit(ctx context.Context, commands ...[]byte) (uint64, error) {
 	if j := n.services.Store.Journal(); j.State().On {
 		now, stamped := n.services.StampTime(ctx).UnixNano(), make([][]byte, len(commands))
 		for i, command := range commands {
@@ -72,7 +67,7 @@ func (n instrumentedNode) CommitAll(ctx context.Context, commands [][]byte) (uin
 		}
 		commands = stamped
 	}
-	return n.count(n.member.CommitAll(ctx, commands))
+	return n.count(n.member.Commit(ctx, commands...))
 }
 
 func (n instrumentedNode) stamp(ctx context.Context, command []byte) []byte {

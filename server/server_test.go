@@ -116,19 +116,14 @@ func (n *fakeNode) ReadIndex(context.Context) (uint64, error) {
 	return 0, nil
 }
 
-func (n *fakeNode) Commit(_ context.Context, cmd []byte) (uint64, error) {
+func (n *fakeNode) Commit(_ context.Context, cmds ...[]byte) (index uint64, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.index++
-	_, err := n.store.Apply(n.index, []statemachine.Entry{{Index: n.index, Command: cmd}})
-	return n.index, err
-}
-
-func (n *fakeNode) CommitAll(ctx context.Context, cmds [][]byte) (index uint64, err error) {
 	for i := 0; i < len(cmds) && err == nil; i++ {
-		index, err = n.Commit(ctx, cmds[i])
+		n.index++
+		_, err = n.store.Apply(n.index, []statemachine.Entry{{Index: n.index, Command: cmds[i]}})
 	}
-	return index, err
+	return n.index, err
 }
 
 func (n *fakeNode) ReadAhead(ctx context.Context) (uint64, error) { return n.ReadIndex(ctx) }

@@ -2,6 +2,7 @@ package fair
 
 import (
 	"cmp"
+	"math"
 	"time"
 )
 
@@ -97,6 +98,9 @@ type round struct {
 // Share is the part of a [Window] that one command uses.
 type Share struct {
 	Taken time.Time
+	// Batch says that the share is that of several commands. Their latency is not that of an idle cluster. The caller
+	// sets it before [Window.Measure].
+	Batch bool
 
 	of         *time.Duration
 	cost, load time.Duration
@@ -130,18 +134,27 @@ func (w *Window) BaseTime() time.Duration { return max(w.base, w.SyncTime(), w.D
 
 // HasRoom reports whether the window has any capacity left. If so, one more command of any cost may be proposed.
 func (w *Window) HasRoom(t Target) bool {
+	return w.current.load != 0 && w.hasMinimalRoom() || w.used < w.Size(t)
+}
+
+// Size returns the total cost of the commands that may be in flight.
+func (w *Window) Size(t Target) time.Duration {
 	if w.current.load == 0 {
-		return w.used < max(CostOf(t.Growth, 0), t.Least)
+		return max(CostOf(t.Growth, 0), t.Least)
 	}
-	if w.used < t.Least && max(w.current.load, w.last.load)*time.Duration(t.Growth) < t.Least {
-		return true
-	}
-	// size returns the load that would just meet the latency target, by scaling the load measured in r. The latency of
+	// fitting returns the load that would just meet the latency target, by scaling the load measured in r. The latency of
 	// an idle cluster doesn't grow with the load, so it is subtracted from both the target and the measurement.
-	size := func(r round) float64 {
+	fitting := func(r round) float64 {
 		return float64(r.load) * min(float64(w.Time(t)-w.BaseTime())/float64(max(r.took-w.BaseTime(), 1)), float64(t.Growth))
 	}
-	return w.hasMinimalRoom() || float64(w.used) < max(size(w.current), size(w.last)) && (t.Most == 0 || w.used < t.Most)
+	size := time.Duration(math.Ceil(max(fitting(w.current), fitting(w.last))))
+	if t.Most != 0 {
+		size = min(size, t.Most)
+	}
+	if max(w.current.load, w.last.load)*time.Duration(t.Growth) < t.Least {
+		size = max(size, t.Least)
+	}
+	return size
 }
 
 // IsSmall reports whether the commands in flight are too few to explain the measured latency, even if they take
@@ -232,7 +245,7 @@ func (w *Window) Measure(s Share, took time.Duration, ofClient bool) {
 	alike := time.Duration(commands) * s.cost
 	base := max(took-2*max(allLoad, alike), 1)
 	allLoad = max(allLoad, min(alike, time.Duration(w.members)*s.load))
-	r.allLoad, r.base, r.grown = max(r.allLoad, allLoad), min(cmp.Or(r.base, base), base), r.grown || s.grown
+	r.allLoad, r.base, r.grown = max(r.allLoad, allLoad), min(cmp.Or(r.base, base), base), r.grown || s.grown || s.Batch
 	if w.base == 0 && commands <= 1 && !ofClient { // a client's first command may be delayed by the arrival of its flood
 		w.base = base
 	}

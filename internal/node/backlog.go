@@ -90,7 +90,8 @@ type caller struct {
 	fair.Waiter[*caller] // its cost is 0 unless it is a client's
 
 	request  *fair.Request // nil unless a client has sent the command
-	size     int           // of the command
+	commands int           // in the batch
+	size     int           // of the commands
 	timeout  time.Duration // from Since to its deadline, or wait.NoTimeout
 	admitted chan struct{}
 	share    fair.Share // set before admitted is closed
@@ -151,16 +152,36 @@ func (b *backlog) noteModest(now time.Time, long time.Duration) {
 	}
 }
 
-// admit waits until a command of the given size may be proposed. It stores the reserved capacity in *share, which the
-// caller must release. r is nil unless the command comes from a client.
+// batchLimit returns the highest cost of a batch that a caller with the given context should propose. The batch leaves
+// half of the window to other callers, and more if they are waiting.
+func (b *backlog) batchLimit(ctx context.Context) time.Duration {
+	now := time.Now()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.window.Size(b.target(nil, timeoutOf(ctx, now), now)) / time.Duration(2+b.callers.Len())
+}
+
+// timeoutOf returns the time from now to the deadline of ctx, or wait.NoTimeout.
+func timeoutOf(ctx context.Context, now time.Time) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return deadline.Sub(now)
+	}
+	return wait.NoTimeout
+}
+
+// costOf returns the cost of a batch of commands with the given total size. r may be nil.
+func costOf(r *fair.Request, commands, size int) time.Duration {
+	return r.CommandCost(size) + fair.CostOf(commands-1, 0)
+}
+
+// admit waits until a batch of commands with the given total size may be proposed. It stores the reserved capacity in
+// *share, which the caller must release. r is nil unless the commands come from a client.
 //
 // Thousands of goroutines may wait here, and their stacks barely fit in 8 KiB, so the functions on this call path pass
 // large values by pointer.
-func (b *backlog) admit(ctx context.Context, r *fair.Request, size int, share *fair.Share) error {
-	since, timeout, cost := time.Now(), wait.NoTimeout, r.CommandCost(size)
-	if deadline, ok := ctx.Deadline(); ok {
-		timeout = deadline.Sub(since)
-	}
+func (b *backlog) admit(ctx context.Context, r *fair.Request, commands, size int, share *fair.Share) error {
+	since := time.Now()
+	timeout, cost := timeoutOf(ctx, since), costOf(r, commands, size)
 	b.mu.Lock()
 	// A new caller must not overtake the queue, or the waiting callers could starve.
 	if b.callers.Len() == 0 && b.window.HasRoom(b.target(r, timeout, since)) {
@@ -170,7 +191,7 @@ func (b *backlog) admit(ctx context.Context, r *fair.Request, size int, share *f
 		return nil
 	}
 	b.mu.Unlock()
-	c := &caller{request: r, size: size, timeout: timeout, admitted: make(chan struct{})}
+	c := &caller{request: r, commands: commands, size: size, timeout: timeout, admitted: make(chan struct{})}
 	c.Since, c.Value = since, c
 	if r != nil {
 		c.Flow, c.Cost = r.Flow(), int64(cost)
@@ -317,7 +338,7 @@ func (b *backlog) admitWaiting(now time.Time) {
 // admitFirst lets the first waiting caller proceed.
 func (b *backlog) admitFirst(now time.Time) {
 	c := b.callers.Serve().Value
-	b.window.Take(&c.share, c.request.CommandCost(c.size), b.unapplied(), now)
+	b.window.Take(&c.share, costOf(c.request, c.commands, c.size), b.unapplied(), now)
 	b.admittedAt = now
 	close(c.admitted)
 }

@@ -68,7 +68,7 @@ func (m *model) apply(first chan struct{}) {
 
 func (m *model) propose(ctx context.Context, r *fair.Request, size int) error {
 	var share fair.Share
-	err := m.admit(ctx, r, size, &share)
+	err := m.admit(ctx, r, 1, size, &share)
 	if err == nil {
 		done := make(chan struct{})
 		m.proposals <- done

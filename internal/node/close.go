@@ -97,7 +97,7 @@ func (n *Node) failRequests(left inputs) {
 	<-n.loopEnded
 	// These commands never reached Raft, so they will certainly not be applied.
 	for _, p := range left.proposals {
-		p.Finish(nil, stopped)
+		p.refuse(stopped)
 	}
 	for _, r := range left.reads {
 		r.finish(0, stopped)
@@ -106,9 +106,7 @@ func (n *Node) failRequests(left inputs) {
 		r.finish(0, stopped)
 	}
 	// The outcome of these commands is unknown: they may be in a log, and others can commit them without this node.
-	for _, p := range n.waiters.drain() {
-		p.Finish(nil, fmt.Errorf("%w: %w", live.ErrUnknownOutcome, stopped))
-	}
+	n.waiters.drain(fmt.Errorf("%w: %w", live.ErrUnknownOutcome, stopped))
 }
 
 // closeAll fails the remaining requests, waits until all goroutines have ended, and

@@ -152,7 +152,6 @@ func newNode(cfg Config) *Node {
 		appends:   newQueue[member.AppendJob](),
 		applies:   newQueue[member.ApplyJob](),
 		events:    newQueue[event.Event](),
-		waiters:   waiters{bySeq: map[uint64]*proposal{}},
 		reading:   map[uint64]*read{},
 		silences:  silences{reports: map[cluster.NodeID]report{}},
 		lag:       lag{start: time.Now()},

@@ -32,7 +32,7 @@ type preview struct {
 
 	// Owned by the event loop.
 	commands []statemachine.Entry      // reused buffer
-	commits  map[uint64]*pendingCommit // the calls of Commit, by sequence number
+	commits  map[uint64]*pendingCommit // the calls of Commit, by the sequence number of their last command
 	keyrings []loggedKeyring           // not known to be committed, in the order of the log
 	snapshot uint64                    // index of the last snapshot that was received
 	opened   uint64                    // the state machine contained the entries up to this index at the start
@@ -40,8 +40,9 @@ type preview struct {
 
 // pendingCommit is the state of a call of Commit.
 type pendingCommit struct {
+	first uint64 // sequence number of the first command
 	term  uint64 // the first term in which the node has had a leader since the call, or 0
-	index uint64 // of the command in this node's log, or 0
+	index uint64 // of the last command in this node's log, or 0
 }
 
 // loggedKeyring is a keyring update that is in the log, but may still be rejected when it is applied.
@@ -166,12 +167,12 @@ func changesOnlyKeyring(c wire.Change) bool {
 	return c.Keyring != nil && c.Require == nil && len(c.Steps)+len(c.Policy) == 0
 }
 
-// expectCommit records that a call of Commit waits for the command with the given sequence number.
-func (p *preview) expectCommit(seq uint64) {
+// expectCommit records that a call of Commit waits for the commands from first to last.
+func (p *preview) expectCommit(first, last uint64) {
 	if p.commits == nil {
 		p.commits = map[uint64]*pendingCommit{}
 	}
-	p.commits[seq] = &pendingCommit{}
+	p.commits[last] = &pendingCommit{first: first}
 }
 
 // awaitsSnapshot reports whether a received snapshot is not installed yet.
@@ -188,14 +189,14 @@ func (n *Node) finishCommits() {
 	for seq, c := range n.preview.commits {
 		var err error
 		switch {
-		case n.waiters.get(seq) == nil: // the call has already returned
+		case !n.waiters.awaits(seq): // the call has already returned
 		case c.index != 0 && c.index <= committed:
 		case c.index == 0 && c.term != 0 && c.term != st.Term:
 			// The term has changed and the command is not in the log, so it may have been lost with the old leader.
 			// Fail the call now. The replica would notice the loss only while applying the log, and callers of Commit
 			// must not wait for that.
 			err = live.ErrUnknownOutcome
-			if n.m.CancelProposal(seq) {
+			if n.m.CancelProposal(c.first) {
 				err = errRejected
 			}
 		default:
@@ -205,8 +206,10 @@ func (n *Node) finishCommits() {
 			continue
 		}
 		delete(n.preview.commits, seq)
-		if p := n.waiters.take(seq); p != nil {
-			p.Finish(c.index, err)
+		if err != nil {
+			n.waiters.fail(seq, err)
+		} else if p := n.waiters.take(seq); p != nil {
+			p.Finish(c.index, nil)
 		}
 	}
 }

@@ -4,110 +4,92 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/node/live"
-	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/statemachine"
 )
 
-// ProposalOverhead is the number of bytes added to each command's size when the pending commands are totalled.
-const ProposalOverhead = 64
+const (
+	// ProposalOverhead is the number of bytes added to each command's size when the pending commands are totalled.
+	ProposalOverhead = 64
+	// maxBatchBytes limits the size of a batch of several commands, including their overhead. A follower forwards a
+	// batch in one message, and other callers wait behind it in the log.
+	maxBatchBytes = 4 << 20
+)
 
-// proposal is a command whose caller waits for the result.
-type proposal struct {
-	cmd      []byte
-	term     uint64 // the only term in which cmd may be appended; 0: any
-	early    bool   // the proposal is finished when it is committed, with its log index as the result
-	seq      uint64 // number of the command, set by the event loop; 0: not proposed
-	canceled bool   // the context ended before the event loop got the proposal; owned by the event loop
-	done     chan struct{}
-	result   statemachine.Result
-	err      error
-	traced   *timeline.Request // nil if the proposal is not traced
-}
-
-// Finish delivers the result to the goroutine that waits for the proposal. It must be
-// called exactly once: by the code that removes the proposal from the node's waiters,
-// or that rejects the proposal before adding it there.
-func (p *proposal) Finish(r statemachine.Result, err error) {
-	p.result, p.err = r, err
-	p.done <- struct{}{}
-}
+// outcomes says what has happened to a batch. Its first commands were applied, the outcome of the next is unknown, and
+// the others were not applied and will not be.
+type outcomes struct{ applied, unknown int }
 
 // Propose replicates a command and returns the result of this member's state machine; see
 // muster.Node.Propose.
 func (n *Node) Propose(ctx context.Context, cmd []byte) (statemachine.Result, error) {
-	return n.replicate(ctx, cmd, false)
+	var result [1]statemachine.Result
+	_, err := n.replicate(ctx, [][]byte{cmd}, result[:], false)
+	return result[0], err
 }
 
-// Commit replicates a command and returns its log index, without waiting for the state machine; see
-// private.Node.Commit.
-func (n *Node) Commit(ctx context.Context, cmd []byte) (uint64, error) {
+// ProposeSome replicates the first commands of cmds, which must not be empty, as one batch. It takes as many as the
+// cluster can apply promptly, and at least one. It returns the results of those that were applied. After an error, the
+// next unknown commands may be applied, and the others will not be.
+//
+// To keep commands in order, the caller must not propose the next ones before ProposeSome has returned, because the
+// leader can't tell that an earlier batch was lost on its way.
+func (n *Node) ProposeSome(ctx context.Context, cmds [][]byte) (results []statemachine.Result, unknown int, err error) {
+	results = make([]statemachine.Result, n.batchLen(ctx, cmds))
+	o, err := n.replicate(ctx, cmds[:len(results)], results, false)
+	return results[:o.applied], o.unknown, err
+}
+
+// Commit replicates a batch of commands and returns the log index of the last, without waiting for the state machine;
+// see private.Node.Commit.
+func (n *Node) Commit(ctx context.Context, cmds ...[]byte) (uint64, error) {
 	if n.callbacks.inApplier() { // the call would not block the applier, so no alarm would reveal it
 		return 0, live.ErrInApplier
 	}
-	result, err := n.replicate(ctx, cmd, true)
-	index, _ := result.(uint64)
+	if len(cmds) == 0 {
+		return 0, nil
+	}
+	var result [1]statemachine.Result
+	_, err := n.replicate(ctx, cmds, result[:], true)
+	index, _ := result[0].(uint64)
 	return index, err
 }
 
-// CommitAll is like Commit for several commands; see private.Node.CommitAll.
-func (n *Node) CommitAll(ctx context.Context, cmds [][]byte) (last uint64, err error) {
-	if n.callbacks.inApplier() {
-		return 0, live.ErrInApplier
-	}
-	term, _ := ctx.Value(termKey{n}).(uint64)
-	ps := make([]*proposal, len(cmds))
-	var size int64
+// batchLen returns how many of the commands the next batch takes. The batch is small enough that it isn't refused where
+// single commands would be accepted.
+func (n *Node) batchLen(ctx context.Context, cmds [][]byte) int {
+	limit := min(maxBatchBytes, (n.cfg.MaxPendingBytes-n.pending.Load())/4, n.reserve.batchLimit())
+	maxCost := n.backlog.batchLimit(ctx)
+	size := 0
 	for i, cmd := range cmds {
-		size += int64(len(cmd))
-		if err := n.checkCommand(ctx, cmd); err != nil {
-			return 0, err
+		size += len(cmd)
+		if int64(size+(i+1)*ProposalOverhead) > limit || fair.CostOf(i+1, size) > maxCost || len(cmd) > n.cfg.MaxCommandBytes {
+			return max(i, 1)
 		}
-		ps[i] = &proposal{cmd: cmd, term: term, early: true, done: make(chan struct{}, 1)}
 	}
-	if size, err = n.admit(ctx, nil, size); err != nil {
-		return 0, err
-	}
-	defer n.reserve.done(size)
-	if !n.in.put(func(in *inputs) { in.proposals = append(in.proposals, ps...) }) {
-		return 0, n.live.StoppedErr()
-	}
-	for _, p := range ps {
-		if !n.callbacks.awaitRequest(ctx, p.done) || p.err != nil {
-			n.call(func() {
-				for _, p := range ps {
-					n.cancelProposal(p)
-				}
-			})
-			// One command of the batch has failed or timed out. The others may have been committed, so the outcome of
-			// the batch is unknown.
-			return 0, live.WithContext(ctx, live.ErrUnknownOutcome)
-		}
-		index, _ := p.result.(uint64)
-		last = max(last, index)
-	}
-	return last, nil
+	return len(cmds)
 }
 
-// checkCommand returns an error if cmd must not be proposed. It runs before the event loop sees cmd, so an error
-// guarantees that the command had no effect.
-func (n *Node) checkCommand(ctx context.Context, cmd []byte) error {
+// checkCommands returns the total size of cmds, or an error if they must not be proposed. It runs before the event loop
+// sees them, so an error guarantees that they had no effect.
+func (n *Node) checkCommands(ctx context.Context, cmds [][]byte) (size int, err error) {
 	if err := n.checkRequest(ctx); err != nil {
-		return err
+		return 0, err
 	}
 	if err := n.CheckHasData(); err != nil {
-		return err
+		return 0, err
 	}
-	if len(cmd) > n.cfg.MaxCommandBytes {
-		return fmt.Errorf("%w: %d bytes, at most %d", live.ErrTooLarge, len(cmd), n.cfg.MaxCommandBytes)
+	for _, cmd := range cmds {
+		if len(cmd) > n.cfg.MaxCommandBytes {
+			return 0, fmt.Errorf("%w: %d bytes, at most %d", live.ErrTooLarge, len(cmd), n.cfg.MaxCommandBytes)
+		}
+		size += len(cmd)
 	}
-	return nil
+	return size, nil
 }
 
 // admit waits until the disks have room for commands of the given size, and returns an error if this member can't
@@ -134,44 +116,54 @@ func (n *Node) admit(ctx context.Context, client *fair.Request, size int64) (cou
 	return 0, err
 }
 
-// replicate implements both Propose (early is false) and Commit (early is true).
-func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemachine.Result, error) {
-	if err := n.checkCommand(ctx, cmd); err != nil {
-		return nil, err
+// replicate proposes a batch, and stores the results of its commands. If early is true, as for Commit, the only result
+// is the log index of the last command. The error is that of the first command without a result.
+func (n *Node) replicate(ctx context.Context, cmds [][]byte, results []statemachine.Result, early bool) (outcomes, error) {
+	size, err := n.checkCommands(ctx, cmds)
+	if err != nil {
+		return outcomes{}, err
 	}
 	client := fair.RequestOf(ctx)
 	if client == nil { // the server limits the memory of its clients' requests before it receives them
-		size := int64(len(cmd)) + ProposalOverhead
+		size := int64(size + len(cmds)*ProposalOverhead)
 		defer n.pending.Add(-size)
 		if n.pending.Add(size) > n.cfg.MaxPendingBytes && !early { // Commit is exempt: waiting proposals may use up the limit
-			return nil, live.ErrOverloaded
+			return outcomes{}, live.ErrOverloaded
 		}
 	}
 	// Wait for disk space before the backlog. Otherwise the commands that free space would queue behind this one.
-	counted, err := n.admit(ctx, client, int64(len(cmd)))
+	counted, err := n.admit(ctx, client, int64(size))
 	if err != nil {
-		return nil, err
+		return outcomes{}, err
 	}
 	defer n.reserve.done(counted)
 	term, _ := ctx.Value(termKey{n}).(uint64)
 	for {
 		var share fair.Share
 		if !early {
-			if err := n.backlog.admit(ctx, client, len(cmd), &share); err != nil {
-				return nil, err
+			if err := n.backlog.admit(ctx, client, len(cmds), size, &share); err != nil {
+				return outcomes{}, err
 			}
+			share.Batch = len(cmds) > 1
 		}
-		result, err := n.proposeOnce(ctx, term, cmd, early)
-		if !early {
-			n.releaseShare(client, share, err)
+		o, err := n.proposeOnce(ctx, term, cmds, results, early)
+		switch {
+		case early:
+		case o.unknown > 0:
+			n.releaseWhenApplied(client, share, err)
+		default:
+			n.backlog.release(client, share, err)
 		}
 		if errors.Is(err, errGivenUp) {
-			return nil, n.backlog.notProposed(ctx)
+			return o, n.backlog.notProposed(ctx)
 		}
 		// Retry only if the leader has rejected the command, which then was certainly not applied. Don't retry if the
 		// caller has tied the command to one term: a rejection means that the leadership has moved.
 		if !errors.Is(err, errRejected) || ctx.Err() != nil || term != 0 {
-			return result, live.WithContext(ctx, err)
+			return o, live.WithContext(ctx, err)
+		}
+		if o.applied > 0 {
+			return o, nil // the rejected commands go into the caller's next batch
 		}
 	}
 }
@@ -180,78 +172,70 @@ func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemach
 // was not applied and never will be.
 var errRejected = fmt.Errorf("%w: leadership moved", live.ErrNotLeader)
 
-// releaseShare frees the in-flight capacity that a proposal has reserved. err is the proposal's error.
-func (n *Node) releaseShare(client *fair.Request, share fair.Share, err error) {
-	if !errors.Is(err, live.ErrUnknownOutcome) {
-		n.backlog.release(client, share, err)
-		return
-	}
-	// The command is probably in the log, so keep its capacity reserved until it is applied. Otherwise a client with
-	// short deadlines could fill the log.
+// These errors say why the outcome of a command is unknown.
+var (
+	errInSnapshot = fmt.Errorf("%w: this member has skipped to a snapshot, which may contain the command", live.ErrUnknownOutcome)
+	errFewCopies  = fmt.Errorf("%w: the command may be on fewer disks than the policy's min-copies", live.ErrUnknownOutcome)
+)
+
+// releaseWhenApplied frees the in-flight capacity of a proposal whose outcome is unknown. The commands are probably in
+// the log, so their capacity stays reserved until they are applied. Otherwise a client with short deadlines could fill
+// the log.
+func (n *Node) releaseWhenApplied(client *fair.Request, share fair.Share, err error) {
 	n.call(func() { // on the event loop, Go can't race with Close
 		n.live.Go(func() {
 			ctx, cancel := context.WithTimeout(n.ctx, maxBacklog)
 			defer cancel()
 			if _, readErr := n.ReadIndex(ctx); readErr == nil {
-				err = nil // the command is applied, or lost
+				err = nil // the commands are applied, or lost
 			}
 			n.backlog.release(client, share, err)
 		})
 	})
 }
 
-// proposeOnce proposes a command that has passed admission control, and waits for the result.
-func (n *Node) proposeOnce(ctx context.Context, term uint64, cmd []byte, early bool) (statemachine.Result, error) {
+// proposeOnce proposes a batch that has passed admission control, and waits for the results.
+func (n *Node) proposeOnce(
+	ctx context.Context, term uint64, cmds [][]byte, results []statemachine.Result, early bool,
+) (outcomes, error) {
 	p, ok := n.spareProposals.Get().(*proposal)
 	if !ok {
 		p = &proposal{done: make(chan struct{}, 1)}
 	}
-	p.cmd, p.term, p.early, p.traced = cmd, term, early, n.tracer.request(ctx)
+	p.cmds, p.results = append(p.oneCmd[:0], cmds...), slices.Grow(p.oneResult[:0], len(results))
+	p.term, p.early, p.traced = term, early, n.tracer.request(ctx)
 	if !n.in.put(func(in *inputs) { in.proposals = append(in.proposals, p) }) {
-		return nil, n.live.StoppedErr()
+		return outcomes{}, n.live.StoppedErr()
 	}
 	// The event loop, the applier or closeAll finishes the proposal, unless a stalled disk
 	// blocks them.
 	if n.callbacks.awaitRequest(ctx, p.done) {
-		result, err := p.result, p.err
-		*p = proposal{done: p.done} // nobody uses p after Finish
+		o, err := p.outcomes(results)
+		*p = proposal{done: p.done} // nobody uses a finished proposal
 		n.spareProposals.Put(p)
-		return result, err
+		return o, err
 	}
 	// Don't return p to the pool. The event loop or the applier may still use p, and its late result would reach
 	// another caller.
 	//
-	// Only the event loop knows whether the command has left this node, so wait for its verdict. Without a verdict
+	// Only the event loop knows whether the commands have left this node, so wait for its verdict. Without a verdict
 	// the outcome is unknown.
 	var timeout time.Duration
 	if n.ended.Err() == nil {
 		n.call(func() { n.cancelProposal(p) })
 		timeout = n.live.ElectionTimeout
 	}
-	result, err := p.unfinished(timeout)
+	o, err := outcomes{unknown: len(cmds)}, live.ErrUnknownOutcome
+	if p.finishesWithin(timeout) {
+		o, err = p.outcomes(results)
+	}
 	if err != nil && n.callbacks.inApplier() {
-		if errors.Is(err, live.ErrUnknownOutcome) {
-			return nil, fmt.Errorf("%w: %w", err, live.ErrInApplier)
+		if o.unknown > 0 {
+			return o, fmt.Errorf("%w: %w", err, live.ErrInApplier)
 		}
-		return nil, live.ErrInApplier
+		return o, live.ErrInApplier
 	}
-	return result, err
-}
-
-// unfinished waits for p's result, and returns ErrUnknownOutcome if no result arrives
-// within timeout.
-func (p *proposal) unfinished(timeout time.Duration) (statemachine.Result, error) {
-	select {
-	case <-p.done:
-		return p.result, p.err
-	default:
-	}
-	select {
-	case <-p.done:
-		return p.result, p.err
-	case <-time.After(timeout):
-		return nil, live.ErrUnknownOutcome
-	}
+	return o, err
 }
 
 // errGivenUp is the error of a proposal whose context ended before the command was proposed.
@@ -264,20 +248,21 @@ func (n *Node) propose(ps []*proposal) {
 	}
 	if !n.m.InCluster() {
 		for _, p := range ps {
-			p.Finish(nil, live.ErrNotMember)
+			p.refuse(live.ErrNotMember)
 		}
 		return
 	}
 	for _, p := range ps {
 		switch {
 		case p.canceled:
+			continue
 		case p.term != 0:
-			p.seq = n.m.ProposeInTerm(p.term, p.cmd)
+			p.first = n.m.ProposeInTerm(p.term, p.cmds...)
 		default:
-			p.seq = n.m.Propose(p.cmd)
+			p.first = n.m.Propose(p.cmds...)
 		}
-		if p.early && p.seq != 0 {
-			n.preview.expectCommit(p.seq)
+		if p.early {
+			n.preview.expectCommit(p.first, p.first+uint64(len(p.cmds))-1)
 		}
 	}
 	// Register the proposals before Raft's output is next processed, so that no command is applied before its waiter
@@ -285,77 +270,22 @@ func (n *Node) propose(ps []*proposal) {
 	n.waiters.add(ps)
 	for _, p := range ps {
 		if p.canceled {
-			p.Finish(nil, errGivenUp)
+			p.refuse(errGivenUp)
 		}
 	}
 }
 
 // cancelProposal finishes a proposal whose context has ended. It is called on the event loop.
 func (n *Node) cancelProposal(p *proposal) {
-	if p.seq == 0 {
+	if p.first == 0 {
 		p.canceled = true // propose has not got p yet and will finish it, or p is finished already
 		return
 	}
-	if n.waiters.get(p.seq) != p {
-		return // p is finished, or the applier is about to finish it
-	}
-	// Canceling succeeds only if the replica has not yet proposed or forwarded the command. Otherwise it may still be
+	// Canceling succeeds only if the replica has not yet proposed or forwarded the commands. Otherwise they may still be
 	// applied.
-	if n.m.CancelProposal(p.seq) {
-		n.waiters.take(p.seq)
-		p.Finish(nil, errGivenUp)
-		return
+	err := live.ErrUnknownOutcome
+	if n.m.CancelProposal(p.first) {
+		err = errGivenUp
 	}
-	// The applier may have taken p since the check above. Only the goroutine that takes p may finish it.
-	if n.waiters.take(p.seq) == p {
-		p.Finish(nil, live.ErrUnknownOutcome)
-	}
-}
-
-// waiters holds the unfinished proposals of this node.
-type waiters struct {
-	mu    sync.Mutex
-	bySeq map[uint64]*proposal
-}
-
-// add adds the proposals that were assigned a sequence number.
-func (w *waiters) add(ps []*proposal) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, p := range ps {
-		if p.seq != 0 {
-			w.bySeq[p.seq] = p
-		}
-	}
-}
-
-func (w *waiters) count() int {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return len(w.bySeq)
-}
-
-func (w *waiters) get(seq uint64) *proposal {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.bySeq[seq]
-}
-
-// take removes and returns the proposal with the given number, or returns nil if there is
-// none. The caller must finish the proposal.
-func (w *waiters) take(seq uint64) *proposal {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	p := w.bySeq[seq]
-	delete(w.bySeq, seq)
-	return p
-}
-
-// drain removes and returns all proposals.
-func (w *waiters) drain() []*proposal {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	out := slices.Collect(maps.Values(w.bySeq))
-	clear(w.bySeq)
-	return out
+	n.waiters.failAll(p, err)
 }

@@ -152,6 +152,16 @@ func (r *reserve) admit(ctx context.Context, client *fair.Request, size int64) (
 	}
 }
 
+// batchLimit returns the size in bytes up to which commands may be admitted together. Near the reserve, they are
+// admitted one by one.
+func (r *reserve) batchLimit() int64 {
+	st := r.state.Load()
+	if st == nil {
+		return math.MaxInt64
+	}
+	return st.limiting.spare() / (4 * max(st.members, 1))
+}
+
 func (r *reserve) done(counted int64) {
 	if counted > 0 {
 		r.inFlight.Add(-counted)

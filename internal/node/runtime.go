@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/musterhq/muster/cluster"
@@ -104,21 +103,17 @@ func (n runtime) Dropped(d replica.Dropped) {
 		err = live.ErrTooFewCopies
 	}
 	for i := range d.Count {
-		if p := n.waiters.take(d.First + i); p != nil {
-			p.Finish(nil, err)
-		}
+		n.waiters.fail(d.First+i, err)
 	}
 }
 
 // Unknown implements member.Watcher.
 func (n runtime) Unknown(seq uint64) {
-	cause := "this member has skipped to a snapshot, which may contain the command"
+	err := errInSnapshot
 	if n.m.Degraded() != nil {
-		cause = "the command may be on fewer disks than the policy's min-copies"
+		err = errFewCopies
 	}
-	if p := n.waiters.take(seq); p != nil {
-		p.Finish(nil, fmt.Errorf("%w: %s", live.ErrUnknownOutcome, cause))
-	}
+	n.waiters.fail(seq, err)
 }
 
 // ReadDone implements member.Watcher.

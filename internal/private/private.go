@@ -48,18 +48,13 @@ func (n Node) ReadAhead(ctx context.Context) (uint64, error) {
 // The result of the state machine is discarded. If the leader changes meanwhile, Commit may return
 // [muster.ErrUnknownOutcome] before ctx ends.
 //
-// Unlike a proposal, the command is not delayed while the state machine is behind, and [muster.Config.MaxPendingBytes]
-// doesn't apply to it. So the caller must limit how many commands it commits.
-func (n Node) Commit(ctx context.Context, command []byte) (index uint64, err error) {
-	index, err = n.node().Commit(ctx, command)
-	return index, n.Explain(err)
-}
-
-// CommitAll commits several commands, and returns the highest of their log indexes. It is much cheaper than concurrent
-// calls of [Node.Commit], but like them it promises no order and is not atomic. After [muster.ErrUnknownOutcome], any of the
-// commands may be applied. After another error, none is.
-func (n Node) CommitAll(ctx context.Context, commands [][]byte) (index uint64, err error) {
-	index, err = n.node().CommitAll(ctx, commands)
+// Several commands are committed in order, as one batch, and the index is that of the last. After ErrUnknownOutcome,
+// any number of the first ones may be applied. After another error, none is.
+//
+// Unlike a proposal, the commands are not delayed while the state machine is behind, and [muster.Config.MaxPendingBytes]
+// doesn't apply to them. So the caller must limit how many commands it commits.
+func (n Node) Commit(ctx context.Context, commands ...[]byte) (index uint64, err error) {
+	index, err = n.node().Commit(ctx, commands...)
 	return index, n.Explain(err)
 }
 

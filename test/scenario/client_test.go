@@ -94,27 +94,27 @@ func TestCommittedNeverHandedToApplier(t *testing.T) {
 	})
 }
 
-// TestCommitAll checks the three outcomes of CommitAll, and that it doesn't wait for the state machine.
-func TestCommitAll(t *testing.T) {
+// TestCommitOfSeveralCommands checks the three outcomes of Commit, and that it doesn't wait for the state machine.
+func TestCommitOfSeveralCommands(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		ctx := t.Context()
 		c, g := startGated(t, mustertest.Options{Config: func(_ string, c *muster.Config) { c.MaxCommandBytes = 1 << 10 }})
 		n1 := c.Member("n1")
 		c.Agree(ctx)
 		g.shut()
-		index, err := private.NodeOf(n1.Node).CommitAll(ctx, [][]byte{[]byte("a"), []byte("b")})
+		index, err := private.NodeOf(n1.Node).Commit(ctx, []byte("a"), []byte("b"))
 		if at := n1.Glance(); err != nil || index <= at.Applied || index > at.Committed {
 			t.Errorf("got index %d, %v; %d is applied and %d committed", index, err, at.Applied, at.Committed)
 		}
 		g.release()
-		if _, err := private.NodeOf(n1.Node).CommitAll(ctx, [][]byte{[]byte("a"), make([]byte, 2<<10)}); !errors.Is(err, muster.ErrTooLarge) {
+		if _, err := private.NodeOf(n1.Node).Commit(ctx, []byte("a"), make([]byte, 2<<10)); !errors.Is(err, muster.ErrTooLarge) {
 			t.Errorf("with a large command: %v, want %v", err, muster.ErrTooLarge)
 		}
 		c.Agree(ctx)
 		checkAppliedOnce(t, c, "a", "b")
 
 		c.Isolate("n1")
-		_, err = private.NodeOf(n1.Node).CommitAll(within(t, time.Second), [][]byte{[]byte("c"), []byte("d")})
+		_, err = private.NodeOf(n1.Node).Commit(within(t, time.Second), []byte("c"), []byte("d"))
 		if !errors.Is(err, muster.ErrUnknownOutcome) {
 			t.Errorf("without a quorum: %v, want %v", err, muster.ErrUnknownOutcome)
 		}

@@ -31,7 +31,7 @@ func quorumCalls(m *mustertest.Member) map[string]func(context.Context) error {
 		"WaitForVoters":    func(ctx context.Context) error { return m.WaitForVoters(ctx, 3) },
 		"Propose":          func(ctx context.Context) error { return errorOf(m.Propose(ctx, x)) },
 		"Commit":           func(ctx context.Context) error { return errorOf(private.NodeOf(m.Node).Commit(ctx, x)) },
-		"CommitAll":        func(ctx context.Context) error { return errorOf(private.NodeOf(m.Node).CommitAll(ctx, [][]byte{x})) },
+		"ProposeAll":       func(ctx context.Context) error { return errorOf(m.ProposeAll(ctx, [][]byte{x, x})) },
 		"ReadIndex":        func(ctx context.Context) error { return errorOf(m.ReadIndex(ctx)) },
 		"ReadAhead":        func(ctx context.Context) error { return errorOf(private.NodeOf(m.Node).ReadAhead(ctx)) },
 		"Backup":           func(ctx context.Context) error { return errorOf(m.Backup(ctx, io.Discard)) },

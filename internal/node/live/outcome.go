@@ -17,6 +17,7 @@ var (
 	ErrInCallback     = errors.New("this call is not allowed in a callback")
 	ErrNotMember      = errors.New("not a member of a cluster yet")
 	ErrRefused        = errors.New("refused")
+	ErrSkipped        = errors.New("the command was skipped, because an earlier one has failed")
 	ErrStalled        = errors.New("the disk has stalled")
 	ErrStopped        = errors.New("the node has stopped")
 	ErrTooLarge       = errors.New("command too large")

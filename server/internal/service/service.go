@@ -93,8 +93,7 @@ type Gauge = func(name, help string, value float64, labels ...string)
 // Node has the methods of a private.Node that the services, the console and the traces use. Tests implement it.
 type Node interface {
 	Propose(ctx context.Context, command []byte) (statemachine.Result, error)
-	Commit(ctx context.Context, command []byte) (index uint64, err error)
-	CommitAll(ctx context.Context, commands [][]byte) (index uint64, err error)
+	Commit(ctx context.Context, commands ...[]byte) (index uint64, err error)
 	ReadIndex(ctx context.Context) (uint64, error)
 	ReadAhead(ctx context.Context) (uint64, error)
 	Ready(ctx context.Context) error

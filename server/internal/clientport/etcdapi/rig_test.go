@@ -89,8 +89,10 @@ func (n *fakeNode) ReadIndex(ctx context.Context) (uint64, error) {
 	return n.index, nil
 }
 
-func (n *fakeNode) Commit(ctx context.Context, cmd []byte) (uint64, error) {
-	_, index, err := n.apply(ctx, cmd)
+func (n *fakeNode) Commit(ctx context.Context, cmds ...[]byte) (index uint64, err error) {
+	for i := 0; i < len(cmds) && err == nil; i++ {
+		_, index, err = n.apply(ctx, cmds[i])
+	}
 	return index, err
 }
 

@@ -31,7 +31,7 @@ import (
 // concurrently. Package muster documents them and their errors.
 type Node interface {
 	Propose(ctx context.Context, command []byte) (statemachine.Result, error)
-	Commit(ctx context.Context, command []byte) (uint64, error)
+	Commit(ctx context.Context, commands ...[]byte) (uint64, error)
 	ReadIndex(ctx context.Context) (uint64, error)
 	ReadAhead(ctx context.Context) (uint64, error)
 	Status() *cluster.Status

@@ -140,5 +140,5 @@ func (r *revoker) commitBatch(ctx context.Context, ids []int64) (index uint64, e
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.RequestTimeout)
 	defer cancel()
-	return r.cfg.Node.CommitAll(ctx, commands)
+	return r.cfg.Node.Commit(ctx, commands...)
 }

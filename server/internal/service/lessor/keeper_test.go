@@ -30,7 +30,7 @@ type fakeNode struct {
 	onAsk  func(ctx context.Context, question []byte) ([]byte, error)
 	slow   time.Duration
 
-	commitTime time.Duration // of CommitAll
+	commitTime time.Duration // of Commit
 
 	onGlance func() // once, after the next Glance
 	reads    int
@@ -85,19 +85,14 @@ func (n *fakeNode) ReadIndex(context.Context) (uint64, error) {
 	return n.index, nil
 }
 
-func (n *fakeNode) Commit(ctx context.Context, cmd []byte) (uint64, error) {
-	_, err := n.Propose(ctx, cmd)
+func (n *fakeNode) Commit(ctx context.Context, cmds ...[]byte) (index uint64, err error) {
+	time.Sleep(n.commitTime)
+	for i := 0; i < len(cmds) && err == nil; i++ {
+		_, err = n.Propose(ctx, cmds[i])
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.index, err
-}
-
-func (n *fakeNode) CommitAll(ctx context.Context, cmds [][]byte) (index uint64, err error) {
-	time.Sleep(n.commitTime)
-	for i := 0; i < len(cmds) && err == nil; i++ {
-		index, err = n.Commit(ctx, cmds[i])
-	}
-	return index, err
 }
 
 func (n *fakeNode) ReadAhead(ctx context.Context) (uint64, error) { return n.ReadIndex(ctx) }
