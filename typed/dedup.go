@@ -14,15 +14,15 @@ import (
 // commands are dropped.
 
 const (
-	// maxSlots limits the concurrent calls of Submit on one replica. Further calls wait.
+	// maxSlots limits the commands in flight on one replica. Further calls wait.
 	maxSlots = 1 << 16
 	// maxSessions is the number of submitting replicas whose last commands are remembered, to detect retries.
 	maxSessions = 64
 )
 
 // A session detects retries of the commands that one Replica submits without an idempotency key. It has one slot for
-// each concurrent call of Submit, and the commands of a slot have increasing numbers. A call keeps its slot until it
-// returns, so only the last command of each slot can be retried and must be remembered.
+// each command in flight, and the commands of a slot have increasing numbers. A command keeps its slot until it is applied
+// or its call returns, so only the last command of each slot can be retried and must be remembered.
 type session[R any] struct {
 	lastSeq uint64 // sequence number of the last command
 	slots   []slotRecord[R]
@@ -40,7 +40,7 @@ type sessionTable[R any] struct {
 }
 
 // last returns the sequence number and outcome of the last command in a session's slot, or zero if there was none. It
-// is used to recognize retries. Each Replica has one session, with one slot per concurrent Submit call.
+// is used to recognize retries. Each Replica has one session, with one slot per command in flight.
 func (t *sessionTable[R]) last(id uint64, slot int) slotRecord[R] {
 	if s := t.byID[id]; s != nil && slot < len(s.slots) {
 		return s.slots[slot]

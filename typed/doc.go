@@ -16,8 +16,8 @@
 //	left, err := stock.Submit(ctx, Change{"tea", -1})
 //	err = stock.Read(ctx, func(s *Stock) { left = s.Items["tea"] })
 //
-// The package encodes, locks, takes snapshots, retries, and applies each command exactly once. To act on the state as
-// it changes, see [Replica.Wait] and [Replica.Changes].
+// The package encodes, locks, takes snapshots, retries, and applies each command exactly once. To submit many commands
+// in order, see [Replica.SubmitAll]. To act on the state as it changes, see [Replica.Wait] and [Replica.Changes].
 //
 // # The apply function
 //

@@ -134,3 +134,31 @@ func ExampleReplica_Changes() {
 	// map[tea:2]
 	// map[tea:1]
 }
+
+// A command that the apply function rejects doesn't keep the later ones from being applied.
+func ExampleReplica_SubmitAll() {
+	ctx := context.Background()
+	dir, err := os.MkdirTemp("", "stock")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	cfg := muster.Config{Name: "n1", DataDir: dir, PeerListen: "127.0.0.1:0", Single: true}
+	stock, err := typed.Start(ctx, cfg, (*Stock).Apply, nil)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer stock.Node().Close()
+
+	outcomes, err := stock.SubmitAll(ctx, []Change{{"tea", 3}, {"tea", -5}, {"tea", -1}})
+	if err != nil && !errors.Is(err, typed.ErrRejected) {
+		log.Fatal(err) // the outcomes say which commands were applied
+	}
+	for _, o := range outcomes {
+		fmt.Println(o.Result, o.Err)
+	}
+	// Output:
+	// 3 <nil>
+	// 0 tea: sold out
+	// 2 <nil>
+}

@@ -137,7 +137,9 @@ func (m *machine[S, C, R]) query(ctx context.Context, node *muster.Node, d *disp
 
 // proposeOnce makes one attempt, with a timeout, to propose an entry. The entry must be safe to apply repeatedly.
 func proposeOnce(ctx context.Context, node *muster.Node, e *envelope) error {
-	_, _, err := new(slot).attempt(muster.WithReserve(ctx), node, e.encode(), firstTimeout)
+	s := new(slot)
+	_, err := node.Propose(s.limit(muster.WithReserve(ctx), firstTimeout), e.encode())
+	_, err = s.checkTimeout(ctx, err)
 	return err
 }
 

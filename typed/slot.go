@@ -1,16 +1,18 @@
 package typed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"reflect"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster"
 )
 
-// slot numbers commands sequentially, so that retries can be detected. Only one Submit call uses a slot at a time; see
+// slot numbers commands sequentially, so that retries can be detected. A slot has one command in flight at a time; see
 // session.
 type slot struct {
 	index  int
@@ -20,48 +22,71 @@ type slot struct {
 	limited, parent context.Context
 	timer           *time.Timer // calls cancel
 	cancel          atomic.Value
+
+	result [1]proposed // memory for the result of an attempt with one command
 }
 
-// takeSlot reserves a slot for one call of Submit. A slot numbers its commands, so that retries can be recognized.
-// takeSlot prefers the most recently freed slot, so that few slots are in use.
+// takeSlot reserves a slot for one call, or returns the error with which the call must fail.
 func (r *Replica[S, C, R]) takeSlot(ctx context.Context) (s *slot, err error) {
+	if err := cmp.Or(ctx.Err(), r.checkState()); err != nil {
+		return nil, err
+	}
 	err = retry(ctx, func() error {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if n := len(r.free); n > 0 {
-			s, r.free = r.free[n-1], r.free[:n-1]
-		} else if r.slots < maxSlots {
-			s = &slot{index: r.slots}
-			r.slots++
-		} else {
+		if r.slots-len(r.free) == maxSlots {
 			return muster.ErrOverloaded
 		}
+		s = r.nextSlot()
 		return nil
 	})
-	return s, err
+	return s, r.explain(err)
 }
 
-func (r *Replica[S, C, R]) releaseSlot(s *slot) {
+// addSlots reserves more slots, until there are n. It leaves half of all slots to other calls, and doesn't wait.
+func (r *Replica[S, C, R]) addSlots(slots []*slot, n int) []*slot {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.free = append(r.free, s)
+	for len(slots) < n && r.slots-len(r.free) < maxSlots/2 {
+		slots = append(slots, r.nextSlot())
+	}
+	return slots
 }
 
-// attempt proposes a command once.
-func (s *slot) attempt(ctx context.Context, node *muster.Node, cmd []byte, timeout time.Duration) (result any, timedOut bool, err error) {
-	limited := s.limit(ctx, timeout)
-	result, err = node.Propose(limited, cmd)
-	if err == nil || limited.Err() == nil || ctx.Err() != nil && errors.Is(err, ctx.Err()) {
-		return result, false, err
+// nextSlot returns the most recently freed slot, so that few slots are in use, or else a new one. The caller must hold
+// r.mu.
+func (r *Replica[S, C, R]) nextSlot() (s *slot) {
+	if n := len(r.free); n > 0 {
+		s, r.free = r.free[n-1], r.free[:n-1]
+		return s
+	}
+	r.slots++
+	return &slot{index: r.slots - 1}
+}
+
+// releaseSlots frees slots, so that the first of them is the next to be taken.
+func (r *Replica[S, C, R]) releaseSlots(slots ...*slot) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, s := range slices.Backward(slots) {
+		r.free = append(r.free, s)
+	}
+}
+
+// checkTimeout reports whether an attempt has failed with err because of its own timeout, and returns the error for
+// the caller, whose context is ctx.
+func (s *slot) checkTimeout(ctx context.Context, err error) (timedOut bool, _ error) {
+	if err == nil || s.limited.Err() == nil || ctx.Err() != nil && errors.Is(err, ctx.Err()) {
+		return false, err
 	}
 	s.parent = nil // the next attempt must not reuse the ended context
 	// Strip context.Canceled from the error: the cancellation came from this attempt's timeout, not from the caller.
 	for _, known := range nodeErrors {
 		if errors.Is(err, known) {
-			return nil, isTemporary(known), known
+			return isTemporary(known), known
 		}
 	}
-	return nil, true, muster.ErrNotLeader
+	return true, muster.ErrNotLeader
 }
 
 // limit returns the context for one attempt to propose a command. It is canceled with ctx or after the timeout. The

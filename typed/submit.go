@@ -1,7 +1,6 @@
 package typed
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/statemachine"
 )
 
 // Submit replicates a command, and returns the result of the apply function. It retries until ctx
@@ -49,35 +49,135 @@ func (r *Replica[S, C, R]) SubmitOnce(ctx context.Context, key string, command C
 	return r.submit(ctx, envelope{kind: kindKey, key: keyHash(sum[:])}, &command)
 }
 
-func (r *Replica[S, C, R]) submit(ctx context.Context, e envelope, command *C) (zero R, err error) {
-	m := r.machine
-	if err := cmp.Or(ctx.Err(), r.checkState()); err != nil {
-		return zero, err
+// SubmitAll replicates many commands in order, and returns an outcome for each. It is like calling [Replica.Submit] for
+// one command after another, but much faster. A command is applied at most once, however often SubmitAll retries, and
+// only after all earlier ones. The call is not atomic, and the commands of other callers may be applied in between. Any
+// number of commands may be passed. They use no idempotency keys, and don't count towards [Options.MaxKeys].
+//
+// A command that was applied doesn't end the call, even if its error is [ErrRejected] or [ErrResultLost]. Any other error
+// of Submit does. The outcomes of the later commands are then [muster.ErrUnknownOutcome] for those that may be applied,
+// and [muster.ErrSkipped] for those that were not applied and will not be.
+//
+// SubmitAll returns the error that has ended the call, or else the first error in the outcomes.
+func (r *Replica[S, C, R]) SubmitAll(ctx context.Context, commands []C) ([]muster.Outcome[R], error) {
+	results := make([]muster.Outcome[R], len(commands))
+	if len(commands) == 0 {
+		return results, nil
 	}
+	done, err := r.submitBatches(ctx, commands, results)
+	for i := done; i < len(results); i++ {
+		results[i].Err = muster.ErrSkipped
+	}
+	for i := 0; i < done && err == nil; i++ {
+		err = results[i].Err
+	}
+	return results, err
+}
+
+// A batch of SubmitAll ends at this many commands, or when it has reached this size. Each of its commands needs a slot,
+// whose last outcome all members keep.
+const (
+	maxBatch      = 4096
+	maxBatchBytes = 4 << 20
+)
+
+// submitBatches submits one batch of commands after another. It returns how many results it has set, and the error that
+// has kept it from submitting the others.
+func (r *Replica[S, C, R]) submitBatches(ctx context.Context, commands []C, results []muster.Outcome[R]) (done int, err error) {
+	first, err := r.takeSlot(ctx)
+	if err != nil {
+		results[0].Err = err
+		return 1, err
+	}
+	slots := r.addSlots([]*slot{first}, min(len(commands), maxBatch))
+	defer r.releaseSlots(slots...)
+	batch := make([]submission[R], 0, len(slots))
+	for done < len(commands) {
+		var unprepared error
+		batch = batch[:0]
+		for size := 0; size < maxBatchBytes && len(batch) < min(len(slots), len(commands)-done); {
+			e := envelope{kind: kindSession}
+			if unprepared = r.prepare(ctx, slots[len(batch)], &e, &commands[done+len(batch)]); unprepared != nil {
+				break
+			}
+			batch, size = append(batch, submission[R]{envelope: e}), size+len(e.command)
+		}
+		n, err := r.submitBatch(ctx, first, batch, results[done:])
+		if done += n; err != nil {
+			return done, err
+		}
+		if unprepared != nil {
+			results[done].Err = r.explain(unprepared)
+			return done + 1, results[done].Err
+		}
+	}
+	return done, nil
+}
+
+func (r *Replica[S, C, R]) submit(ctx context.Context, e envelope, command *C) (zero R, err error) {
 	s, err := r.takeSlot(ctx)
 	if err != nil {
-		return zero, r.explain(err)
+		return zero, err
 	}
-	defer r.releaseSlot(s)
+	defer r.releaseSlots(s)
 	if err := r.prepare(ctx, s, &e, command); err != nil {
 		return zero, r.explain(err)
 	}
-	o, err := r.propose(ctx, s, &e)
-	if err != nil {
-		return zero, r.explain(err)
+	var result [1]muster.Outcome[R]
+	_, _ = r.submitBatch(ctx, s, []submission[R]{{envelope: e}}, result[:]) // the result has the error too
+	return result[0].Result, result[0].Err
+}
+
+// submission is a prepared command, with its outcome once it is applied.
+type submission[R any] struct {
+	envelope
+	outcome outcome[R]
+}
+
+// submitBatch replicates prepared commands in order, and returns how many results it has set. After an error, the
+// other commands were not applied and will not be, and no later command may be submitted.
+func (r *Replica[S, C, R]) submitBatch(
+	ctx context.Context, s *slot, batch []submission[R], results []muster.Outcome[R],
+) (n int, err error) {
+	if len(batch) == 0 {
+		return 0, nil
 	}
-	result, err := m.result(o)
-	if e.awaitsReport || e.program > e.version && (errors.Is(err, ErrUnknownCommand) || errors.Is(err, ErrPanicked)) {
-		// Members with an older application version may reject the command until a log entry tells them its outcome, so
-		// wait for that entry. If the wait fails, a rejection still stands, but a success becomes an unknown outcome.
-		if reportErr := m.reports.await(ctx, r.Node(), o.seq); reportErr != nil && !errors.Is(err, ErrRejected) {
-			return zero, r.explain(unknownOutcome(ctx, reportErr))
+	// 1. Replicate the commands.
+	m := r.machine
+	applied, unknown, err := r.propose(ctx, s, batch)
+	if n = applied; err != nil {
+		for err = r.explain(err); n < applied+max(unknown, 1); n++ {
+			results[n].Err = err
 		}
 	}
-	if differs := r.checkState(); differs != nil {
-		return zero, unknownOutcome(ctx, differs) // the majority may have another result
+
+	// 2. Members with an older application version may reject a command until a log entry tells them its outcome, so
+	// wait for that entry. If the wait fails, a rejection still stands, but a success becomes an unknown outcome.
+	var unreported []uint64
+	for i := range applied {
+		c, x := &batch[i], &results[i]
+		x.Result, x.Err = m.result(c.outcome)
+		if c.awaitsReport || c.program > c.version && (errors.Is(x.Err, ErrUnknownCommand) || errors.Is(x.Err, ErrPanicked)) {
+			unreported = append(unreported, c.outcome.seq)
+		}
 	}
-	return result, err
+	if reportErr := m.reports.await(ctx, r.Node(), unreported...); reportErr != nil {
+		reportErr = r.explain(unknownOutcome(ctx, reportErr))
+		for i := range applied {
+			if !errors.Is(results[i].Err, ErrRejected) {
+				results[i], err = muster.Outcome[R]{Err: reportErr}, reportErr
+			}
+		}
+	}
+
+	// 3. If this member's state differs, the majority may have other results.
+	if differs := r.checkState(); differs != nil && applied > 0 {
+		err = unknownOutcome(ctx, differs)
+		for i := range applied {
+			results[i] = muster.Outcome[R]{Err: err}
+		}
+	}
+	return n, err
 }
 
 // prepare fills in e, the log entry that wraps a command, except for the fields that change with each attempt.
@@ -152,42 +252,49 @@ func withoutReasons(err error) string {
 	return err.Error()
 }
 
-// propose proposes e repeatedly, until this member has applied e or another command with the same idempotency key.
-func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, e *envelope) (outcome[R], error) {
-	// Compute a lower bound on the command's sequence number (Info.Seq), to send with retries. If a command with the
+// propose proposes a batch repeatedly, until this member has applied all its commands, and stores their outcomes. After
+// an error, it returns how many commands were applied, and how many of the next ones may be applied.
+//
+// A command with an idempotency key is alone in its batch. It also counts as applied if another one with that key is.
+func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, batch []submission[R]) (applied, unknown int, err error) {
+	// Compute a lower bound on the commands' sequence numbers (Info.Seq), to send with retries. If a command with the
 	// same idempotency key was applied before that point, the check below returns its outcome.
-	next := r.machine.applied.Load() + 1
-	if e.kind == kindKey {
-		if o, ok := r.machine.findKey(e); ok && !r.machine.isDisputed(o.seq) {
-			return o, nil
+	next, keyed := r.machine.applied.Load()+1, batch[0].kind == kindKey
+	if c := &batch[0]; keyed {
+		if o, ok := r.machine.findKey(&c.envelope); ok && !r.machine.isDisputed(o.seq) {
+			c.outcome = o
+			return 1, 0, nil
 		}
 		if r.machine.needsCurrentKeys() {
-			if err := r.admitKey(ctx, e.key); err != nil {
-				return outcome[R]{}, err
+			if err := r.admitKey(ctx, c.key); err != nil {
+				return 0, 0, err
 			}
-			e.retryAfter = next // the key may have expired while this member caught up
+			c.retryAfter = next // the key may have expired while this member caught up
 		}
 	}
-	node, timeout, refusals, unknown := r.Node(), firstTimeout, 0, false
+	node, timeout, refusals := r.Node(), firstTimeout, 0
 	var pause retryPause
 	for {
-		e.time = unixNano(node.CommandTime(ctx))
-		if e.kind == kindKey {
-			e.setKeyWindow(r.machine.opt.KeyWindow, r.machine.longestWindow())
+		// Each attempt begins with the first command that isn't known to be applied. The node applies the commands of an
+		// attempt in order and without a gap, and the machine skips those that it has applied before.
+		rest := batch[applied:]
+		results, timedOut, err := r.attempt(ctx, s, rest, timeout)
+		n, doubtful, resultErr := takeOutcomes(ctx, node, rest, results)
+		applied, unknown = applied+n, max(unknown-n, doubtful)
+		if applied == len(batch) {
+			return applied, 0, nil
 		}
-		result, timedOut, err := s.attempt(ctx, node, e.encode(), timeout)
-		if held, ok := result.(*heldEntry); ok {
-			result, err = held.wait(ctx, node)
+		if errors.Is(resultErr, errForgotten) || errors.Is(resultErr, errOtherMachine) {
+			return applied, unknown, resultErr
 		}
-		if err == nil {
-			if o, ok := result.(outcome[R]); ok {
-				return o, nil
+		if resultErr != nil {
+			timedOut, err = false, resultErr
+		}
+		// Mark all remaining commands as retries. If the machine refuses one as too late, it must refuse the later ones.
+		if unknown > 0 || keyed { // another call with the key may be applied meanwhile
+			for i := applied; i < len(batch); i++ {
+				batch[i].retryAfter = next
 			}
-			return outcome[R]{}, fmt.Errorf("%w: the attached node has another state machine", muster.ErrUnknownOutcome)
-		}
-		unknown = unknown || errors.Is(err, muster.ErrUnknownOutcome)
-		if unknown || e.kind == kindKey { // another call with the key may be applied meanwhile
-			e.retryAfter = next
 		}
 		if timedOut && errors.Is(err, muster.ErrUnknownOutcome) {
 			timeout = wait.Backoff(timeout, firstTimeout, maxTimeout)
@@ -202,11 +309,75 @@ func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, e *envelope) (o
 		if (timedOut || isTemporary(err)) && refusals < maxRefusals && pause.sleep(ctx) {
 			continue
 		}
-		if unknown && !errors.Is(err, muster.ErrUnknownOutcome) {
+		if unknown > 0 && !errors.Is(err, muster.ErrUnknownOutcome) {
 			err = unknownOutcome(ctx, fmt.Errorf("the last retry failed: %w", err))
 		}
-		return outcome[R]{}, withContext(ctx, err)
+		return applied, unknown, withContext(ctx, err)
 	}
+}
+
+// proposed is what the node returns for one attempt at a command.
+type proposed = muster.Outcome[statemachine.Result]
+
+// attempt proposes the commands of a batch once. The results are valid until the next attempt with s.
+func (r *Replica[S, C, R]) attempt(
+	ctx context.Context, s *slot, batch []submission[R], timeout time.Duration,
+) (results []proposed, timedOut bool, err error) {
+	node := r.Node()
+	now := unixNano(node.CommandTime(ctx))
+	if c := &batch[0]; c.kind == kindKey {
+		c.setKeyWindow(r.machine.opt.KeyWindow, r.machine.longestWindow())
+	}
+	for i := range batch {
+		batch[i].time = now
+	}
+	limited := s.limit(ctx, timeout)
+	if len(batch) == 1 { // Propose allocates less
+		results = s.result[:]
+		results[0].Result, err = node.Propose(limited, batch[0].encode())
+		results[0].Err = err
+	} else {
+		commands := make([][]byte, len(batch))
+		for i := range batch {
+			commands[i] = batch[i].encode()
+		}
+		results, err = node.ProposeAll(limited, commands)
+	}
+	timedOut, err = s.checkTimeout(ctx, err)
+	return results, timedOut, err
+}
+
+var errOtherMachine = fmt.Errorf("%w: the attached node has another state machine", muster.ErrUnknownOutcome)
+
+// takeOutcomes stores the results of an attempt in batch. It returns how many commands have an outcome, and how many of
+// the next ones may be applied. It returns an error if the node has applied a command whose result is no outcome.
+func takeOutcomes[R any](
+	ctx context.Context, node *muster.Node, batch []submission[R], results []proposed,
+) (n, unknown int, err error) {
+	for ; n < len(batch) && results[n].Err == nil; n++ {
+		result := results[n].Result
+		if held, ok := result.(*heldEntry); ok {
+			if result, err = held.wait(ctx, node); err != nil {
+				break
+			}
+		}
+		o, ok := result.(outcome[R])
+		if !ok {
+			err = errOtherMachine
+			break
+		}
+		if errors.Is(o.err, errForgotten) {
+			err = o.err
+			break
+		}
+		batch[n].outcome = o
+	}
+	for _, x := range results[n:] {
+		if x.Err == nil || errors.Is(x.Err, muster.ErrUnknownOutcome) {
+			unknown++
+		}
+	}
+	return n, unknown, err
 }
 
 const (

@@ -139,21 +139,27 @@ func (r *reports) want(seq uint64) <-chan struct{} {
 
 var errNoReport = errors.New("a snapshot has replaced the command before older members had learned its outcome")
 
-// await waits until the log holds a report of command seq's outcome, which members on an older application version
+// await waits until the log holds a report of each command's outcome, which members on an older application version
 // need. It returns errNoReport if this member loads a snapshot first. The outcome is then unknown, because the snapshot
 // may come from an older member that rejected the command.
-func (r *reports) await(ctx context.Context, node *muster.Node, seq uint64) error {
-	done := r.want(seq)
-	if done == nil {
-		return nil
+func (r *reports) await(ctx context.Context, node *muster.Node, seqs ...uint64) error {
+	reported := make([]<-chan struct{}, len(seqs))
+	for i, seq := range seqs { // ask for all of them first, so that they share a report
+		reported[i] = r.want(seq)
 	}
-	if err := receive(ctx, node, done); err != nil {
-		return err
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if seq <= r.after {
-		return errNoReport
+	for i, done := range reported {
+		if done == nil {
+			continue
+		}
+		if err := receive(ctx, node, done); err != nil {
+			return err
+		}
+		r.mu.Lock()
+		replaced := seqs[i] <= r.after
+		r.mu.Unlock()
+		if replaced {
+			return errNoReport
+		}
 	}
 	return nil
 }
