@@ -2,8 +2,11 @@ package hashicorp
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -28,24 +31,64 @@ func Apply(ctx context.Context, node *muster.Node, data []byte) (Result, error) 
 }
 
 // ApplyLog is like [Apply], and also passes log.Extensions to the FSM. It ignores all fields but Data and Extensions.
-func ApplyLog(ctx context.Context, node *muster.Node, log raft.Log) (Result, error) {
-	if log.AppendedAt = node.CommandTime(ctx); log.AppendedAt.IsZero() {
-		// No command time is available yet: there is no earlier command, and no quorum has confirmed this node's clock.
-		// Wait until the node is ready, and try again.
-		if err := node.Ready(ctx); err != nil {
-			return Result{}, err
-		}
-		log.AppendedAt = node.CommandTime(ctx)
-	}
-	value, err := node.Propose(ctx, Encode(log))
-	if err != nil {
+func ApplyLog(ctx context.Context, node *muster.Node, log raft.Log) (_ Result, err error) {
+	if log.AppendedAt, err = commandTime(ctx, node); err != nil {
 		return Result{}, err
 	}
-	result, ok := value.(Result)
-	if !ok {
-		return Result{}, errOtherMachine
+	return toResult(node.Propose(ctx, Encode(log)))
+}
+
+// ApplyAll is like [ApplyLog] for many commands, which it applies in order. It replaces a loop that calls raft's Apply or
+// ApplyLog, and waits for the futures afterwards. The outcomes and the error are those of [muster.Node.ProposeAll].
+func ApplyAll(ctx context.Context, node *muster.Node, logs []raft.Log) ([]muster.Outcome[Result], error) {
+	if len(logs) == 0 {
+		return nil, nil
 	}
-	return result, nil
+	now, err := commandTime(ctx, node)
+	if err != nil {
+		return notApplied(len(logs), err), err
+	}
+	commands := make([][]byte, len(logs))
+	for i, log := range logs {
+		log.AppendedAt = now
+		commands[i] = Encode(log)
+	}
+	proposed, _ := node.ProposeAll(ctx, commands) // the outcomes have the error too
+	outcomes := make([]muster.Outcome[Result], len(logs))
+	for i, o := range proposed {
+		outcomes[i].Result, outcomes[i].Err = toResult(o.Result, o.Err)
+		err = cmp.Or(err, outcomes[i].Err)
+	}
+	return outcomes, err
+}
+
+// notApplied returns the outcomes of n commands, the first of which was refused with err.
+func notApplied(n int, err error) []muster.Outcome[Result] {
+	outcomes := slices.Repeat([]muster.Outcome[Result]{{Err: muster.ErrSkipped}}, n)
+	outcomes[0].Err = err
+	return outcomes
+}
+
+// commandTime returns the value for raft.Log.AppendedAt.
+func commandTime(ctx context.Context, node *muster.Node) (time.Time, error) {
+	if now := node.CommandTime(ctx); !now.IsZero() {
+		return now, nil
+	}
+	// No command time is available yet: there is no earlier command, and no quorum has confirmed this node's clock.
+	// Wait until the node is ready, and try again.
+	if err := node.Ready(ctx); err != nil {
+		return time.Time{}, err
+	}
+	return node.CommandTime(ctx), nil
+}
+
+// toResult converts the return values of [muster.Node.Propose].
+func toResult(value any, err error) (Result, error) {
+	result, ok := value.(Result)
+	if err == nil && !ok {
+		err = errOtherMachine
+	}
+	return result, err
 }
 
 var errOtherMachine = fmt.Errorf("%w: the state machine of the node is not a hashicorp.Machine", muster.ErrUnknownOutcome)

@@ -14,9 +14,9 @@ import (
 	"github.com/musterhq/muster"
 )
 
-// Raft provides the methods of raft.Raft that depend on leadership. As in hashicorp/raft, Apply, ApplyLog, Barrier and
-// VerifyLeader work only on the leader. They block instead of returning a future. Any goroutine may call them, except
-// that of the FSM.
+// Raft provides the methods of raft.Raft that depend on leadership. As in hashicorp/raft, Apply, ApplyLog, ApplyAll,
+// Barrier and VerifyLeader work only on the leader. They block instead of returning a future. Any goroutine may call them,
+// except that of the FSM.
 //
 // They return the errors of hashicorp/raft unwrapped, so comparisons with == keep working:
 //
@@ -32,7 +32,7 @@ type Raft struct {
 	led      atomic.Pointer[term] // the last term that this member has led, or nil
 
 	mu       sync.Mutex
-	inFlight map[<-chan struct{}]bool // a channel for each call of ApplyLog, closed when the call returns
+	inFlight map[<-chan struct{}]bool // a channel for each call of ApplyLog or ApplyAll, closed when the call returns
 }
 
 // term is a term in which this member leads or has led.
@@ -110,21 +110,50 @@ func (r *Raft) Apply(ctx context.Context, data []byte) (Result, error) {
 
 // ApplyLog is like [Raft.Apply] for log.Data, and also passes log.Extensions to the FSM.
 func (r *Raft) ApplyLog(ctx context.Context, log raft.Log) (result Result, err error) {
-	done := make(chan struct{})
-	r.mu.Lock()
-	r.inFlight[done] = true
-	r.mu.Unlock()
-	defer func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		delete(r.inFlight, done)
-		close(done)
-	}()
+	defer r.beginApply()()
 	_, err = r.asLeader(ctx, func(ctx context.Context, _ *term) error {
 		result, err = ApplyLog(ctx, r.node, log)
 		return err
 	})
 	return result, err
+}
+
+// ApplyAll is like [Raft.ApplyLog] for many commands, which it applies in order and in one term. It replaces a loop that
+// calls raft's Apply or ApplyLog, and waits for the futures afterwards. It returns an outcome for each command, and the
+// first error in them. The commands after a failed one have raft.ErrLeadershipLost if they may be applied too, and
+// otherwise muster.ErrSkipped.
+func (r *Raft) ApplyAll(ctx context.Context, logs []raft.Log) (outcomes []muster.Outcome[Result], err error) {
+	if len(logs) == 0 {
+		return nil, nil
+	}
+	defer r.beginApply()()
+	_, err = r.asLeader(ctx, func(ctx context.Context, _ *term) error {
+		outcomes, err = ApplyAll(ctx, r.node, logs)
+		return err
+	})
+	if outcomes == nil {
+		return notApplied(len(logs), err), err
+	}
+	for i, o := range outcomes {
+		if o.Err != nil && !errors.Is(o.Err, muster.ErrSkipped) {
+			outcomes[i].Err = err
+		}
+	}
+	return outcomes, err
+}
+
+// beginApply makes [Raft.Barrier] wait until the returned function is called.
+func (r *Raft) beginApply() (end func()) {
+	done := make(chan struct{})
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.inFlight[done] = true
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.inFlight, done)
+		close(done)
+	}
 }
 
 // VerifyLeader returns nil if a quorum confirms that this member leads. Unlike in hashicorp/raft, it also waits until
@@ -140,9 +169,9 @@ type barrierKey struct{ node *muster.Node }
 // Barrier is like [Raft.VerifyLeader], but also waits for all earlier calls to [Raft.Apply], and for any uncommitted
 // commands in the log. It writes nothing to the log.
 //
-// The returned context restricts r's Apply, ApplyLog and VerifyLeader methods to the current term. Use it for a command
-// that depends on a read of the FSM. Otherwise this member could lose and regain leadership after the read, and the
-// command would follow writes that the read did not see. On error, Barrier returns ctx unchanged.
+// The returned context restricts r's Apply, ApplyLog, ApplyAll and VerifyLeader methods to the current term. Use it for
+// a command that depends on a read of the FSM. Otherwise this member could lose and regain leadership after the read, and
+// the command would follow writes that the read did not see. On error, Barrier returns ctx unchanged.
 func (r *Raft) Barrier(ctx context.Context) (context.Context, error) {
 	r.mu.Lock()
 	earlier := maps.Clone(r.inFlight)

@@ -136,6 +136,35 @@ func (c *leaderCase) wantCommands(t *testing.T, want int) {
 	}
 }
 
+func TestApplyAll(t *testing.T) {
+	withLeader(t, func(t *testing.T, c *leaderCase) {
+		logs := make([]raft.Log, 100)
+		for i := range logs {
+			logs[i].Data = fmt.Append(nil, i)
+		}
+		outcomes, err := c.r.ApplyAll(t.Context(), logs)
+		check(t, err)
+		for i, o := range outcomes {
+			if o.Result.Response != fmt.Sprint(i) || o.Result.Index != outcomes[0].Result.Index+uint64(i) {
+				t.Fatalf("command %d has the outcome %+v", i, o)
+			}
+		}
+		c.wantCommands(t, 1+len(logs))
+
+		outcomes, err = hashicorp.NewRaft(c.follower.Node).ApplyAll(t.Context(), logs)
+		wantErr(t, err, raft.ErrNotLeader)
+		wantErr(t, outcomes[0].Err, raft.ErrNotLeader)
+		wantErr(t, outcomes[1].Err, muster.ErrSkipped)
+
+		c.Isolate(c.leader.Name)
+		outcomes, err = c.r.ApplyAll(t.Context(), logs[:2])
+		wantErr(t, err, raft.ErrLeadershipLost)
+		wantErr(t, outcomes[0].Err, raft.ErrLeadershipLost)
+		wantErr(t, outcomes[1].Err, raft.ErrLeadershipLost)
+		c.Heal()
+	})
+}
+
 func TestOnlyTheLeaderServes(t *testing.T) {
 	withLeader(t, func(t *testing.T, c *leaderCase) {
 		want := func(ctx context.Context, r *hashicorp.Raft, state raft.RaftState, err error) {
