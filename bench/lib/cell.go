@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime/pprof"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,7 +22,8 @@ type cellSpec struct {
 	options
 	System    string
 	Proposers int
-	PerSecond int // the rate of commands in the suite snapshots; 0 in the suite throughput
+	PerSecond int // the rate of commands in the suite snapshots; 0 in the others
+	PerCall   int // the number of commands in a call of cluster.ProposeAll; 0: the cell calls cluster.Propose
 	WarmUp    time.Duration
 	Duration  time.Duration
 	Profile   string // the file for a CPU profile; empty: none
@@ -101,7 +103,12 @@ func (s cellSpec) run(ctx context.Context) (_ measure.Window, err error) {
 		load = s.measureSnapshots
 	}
 	command := randomBytes(s.CommandBytes)
-	w, err := load(ctx, c, func(ctx context.Context, _, _ int) error { return c.Propose(ctx, command) })
+	propose := func(ctx context.Context, _, _ int) error { return c.Propose(ctx, command) }
+	if s.PerCall > 0 {
+		commands := slices.Repeat([][]byte{command}, s.PerCall)
+		propose = func(ctx context.Context, _, _ int) error { return c.ProposeAll(ctx, commands) }
+	}
+	w, err := load(ctx, c, propose)
 	if err != nil {
 		return measure.Window{}, err
 	}

@@ -116,6 +116,29 @@ func (c *dragonboatCluster) Propose(ctx context.Context, command []byte) error {
 	return err
 }
 
+// ProposeAll implements cluster. While dragonboat's queue is full, it waits for the oldest command in flight.
+func (c *dragonboatCluster) ProposeAll(_ context.Context, commands [][]byte) error {
+	inFlight := make([]*dragonboat.RequestState, 0, len(commands))
+	for len(commands)+len(inFlight) > 0 {
+		if len(commands) > 0 {
+			request, err := c.leader.Propose(c.session, commands[0], proposeTimeout)
+			if err == nil {
+				commands, inFlight = commands[1:], append(inFlight, request)
+				continue
+			}
+			if !errors.Is(err, dragonboat.ErrSystemBusy) || len(inFlight) == 0 {
+				return err
+			}
+		}
+		if result := <-inFlight[0].AppliedC(); !result.Completed() {
+			return fmt.Errorf("a command has failed: %+v", result)
+		}
+		inFlight[0].Release()
+		inFlight = inFlight[1:]
+	}
+	return nil
+}
+
 // RequestSnapshot implements snapshotRequester.
 func (c *dragonboatCluster) RequestSnapshot(ctx context.Context, member int) error {
 	_, err := c.hosts[member].SyncRequestSnapshot(ctx, dragonboatShard, dragonboat.DefaultSnapshotOption)

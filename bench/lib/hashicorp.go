@@ -155,7 +155,26 @@ func (c *hashicorpCluster) Propose(ctx context.Context, command []byte) error {
 	if at, ok := ctx.Deadline(); ok {
 		timeout = time.Until(at)
 	}
-	err := c.leader.Load().Apply(command, timeout).Error()
+	return c.await(ctx, c.leader.Load().Apply(command, timeout))
+}
+
+// ProposeAll implements cluster. Apply blocks while the leader's queue is full.
+func (c *hashicorpCluster) ProposeAll(ctx context.Context, commands [][]byte) error {
+	leader, futures := c.leader.Load(), make([]raft.ApplyFuture, len(commands))
+	for i, command := range commands {
+		futures[i] = leader.Apply(command, 0)
+	}
+	for _, f := range futures {
+		if err := c.await(ctx, f); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// await returns the error of a command's future.
+func (c *hashicorpCluster) await(ctx context.Context, f raft.ApplyFuture) error {
+	err := f.Error()
 	if errors.Is(err, raft.ErrNotLeader) {
 		// Find the new leader. Unlike the other libraries, hashicorp/raft doesn't forward commands.
 		return errors.Join(err, c.findLeader(ctx))

@@ -1,6 +1,7 @@
 // Lib compares the muster library with hashicorp/raft and dragonboat: three members in one
 // process over TCP on loopback, every write synced, the same state machine, and proposers at
-// the leader. The suite throughput measures the highest rate of commands. The suite snapshots
+// the leader. The suite throughput measures the highest rate of commands. The suites batches and
+// large-batches measure it for one goroutine with many commands in flight. The suite snapshots
 // measures the latency of writes while the members take snapshots of a large state.
 //
 // See ../README.md for how to read what it prints.
@@ -49,19 +50,27 @@ type settings struct {
 	snapshotEvery    int
 	warmUp, duration time.Duration
 
+	// The flags of the suites "batches" and "large-batches", which also use those above.
+	perCall, largeBytes int
+
 	// The flags of the suite "snapshots".
 	stateMiB, rate  int
 	snapshotsWithin time.Duration
 }
 
 // suites holds the suites by name.
-var suites = map[string]func(settings) suite{"throughput": settings.throughputSuite, "snapshots": settings.snapshotsSuite}
+var suites = map[string]func(settings) suite{
+	"throughput":    settings.throughputSuite,
+	"snapshots":     settings.snapshotsSuite,
+	"batches":       func(s settings) suite { return s.batchesSuite(s.bytes) },
+	"large-batches": func(s settings) suite { return s.batchesSuite(s.largeBytes) },
+}
 
 func parse(args []string) (settings, error) {
 	var s settings
 	var only, systems, proposers string
 	f := flag.NewFlagSet("bench-lib", flag.ContinueOnError)
-	f.StringVar(&only, "only", "throughput,snapshots", "`suites` to run, separated by commas")
+	f.StringVar(&only, "only", "throughput,snapshots,batches,large-batches", "`suites` to run, separated by commas")
 	f.StringVar(&systems, "systems", "", "`systems` to measure, in the order of the table (default: depends on the suite)")
 	f.IntVar(&s.rounds, "rounds", 3, "how often to repeat each measurement; the table shows medians")
 	f.IntVar(&s.bytes, "bytes", 128, "size of a command")
@@ -69,6 +78,8 @@ func parse(args []string) (settings, error) {
 	f.IntVar(&s.snapshotEvery, "snapshot-every", 50000, "throughput: number of commands between two snapshots")
 	f.DurationVar(&s.warmUp, "warmup", 500*time.Millisecond, "throughput: duration of the warm-up before each measurement")
 	f.DurationVar(&s.duration, "duration", 2500*time.Millisecond, "throughput: duration of one measurement")
+	f.IntVar(&s.perCall, "per-call", 16384, "batches: number of commands in one call, up to 16 MiB")
+	f.IntVar(&s.largeBytes, "large-bytes", 16<<10, "large-batches: size of a command")
 	f.IntVar(&s.stateMiB, "state-mib", 1024, "snapshots: size of each member's state in MiB")
 	f.IntVar(&s.rate, "rate", 2000, "snapshots: commands per second")
 	f.DurationVar(&s.snapshotsWithin, "snapshots-within", 9*time.Second, "snapshots: time within which each member begins a snapshot")
@@ -83,13 +94,13 @@ func parse(args []string) (settings, error) {
 	if f.NArg() > 0 {
 		return s, fmt.Errorf("unexpected argument %q", f.Arg(0))
 	}
-	if min(s.rounds, s.bytes, s.snapshotEvery, s.stateMiB, s.rate) < 1 || min(s.duration, s.snapshotsWithin) <= 0 {
-		return s, errors.New("-rounds, -bytes, -snapshot-every, -duration, -state-mib, -rate and -snapshots-within must be positive")
+	if min(s.rounds, s.bytes, s.snapshotEvery, s.perCall, s.largeBytes, s.stateMiB, s.rate) < 1 || min(s.duration, s.snapshotsWithin) <= 0 {
+		return s, errors.New("numbers, sizes, -duration and -snapshots-within must be positive")
 	}
 	s.suites = strings.Split(only, ",")
 	for _, name := range s.suites {
 		if suites[name] == nil {
-			return s, fmt.Errorf("unknown suite %q: choose from throughput, snapshots", name)
+			return s, fmt.Errorf("unknown suite %q: choose from throughput, snapshots, batches, large-batches", name)
 		}
 	}
 	if systems != "" {

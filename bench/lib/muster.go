@@ -78,6 +78,12 @@ func (c *musterCluster) Propose(ctx context.Context, command []byte) error {
 	return err
 }
 
+// ProposeAll implements cluster.
+func (c *musterCluster) ProposeAll(ctx context.Context, commands [][]byte) error {
+	_, err := c.nodes[c.leader].ProposeAll(ctx, commands)
+	return err
+}
+
 // SnapshotFiles implements cluster.
 func (c *musterCluster) SnapshotFiles() string { return "snapshot/image-*/data/memory" }
 

@@ -36,13 +36,30 @@ func (s settings) throughputSuite() suite {
 			opt.StateBytes>>20, s.snapshotEvery, s.duration, s.warmUp),
 		systems: []string{"hashicorp-tuned", "dragonboat-pebble", "dragonboat-tan", "muster", "typed", "typed-binary"},
 		cells:   cells,
-		write: func(r *measure.Report, w io.Writer) error {
-			if err := r.WriteRows(w); err != nil {
-				return err
-			}
-			return r.WriteRates(w)
-		},
+		write:   writeRates,
 	}
+}
+
+// batchesSuite measures the highest rate of commands of the given size from one goroutine, which has many of them in
+// flight. Its latencies are those of whole calls.
+func (s settings) batchesSuite(bytes int) suite {
+	const maxCallBytes, maxSnapshotBytes = 16 << 20, 64 << 20
+	opt := options{StateBytes: 1 << 20, CommandBytes: bytes, SnapshotEvery: min(s.snapshotEvery, max(maxSnapshotBytes/bytes, 1))}
+	perCall := min(s.perCall, max(maxCallBytes/bytes, 1))
+	return suite{
+		title: fmt.Sprintf("batches: calls with %d commands of %d bytes, a snapshot every %d commands, %v after %v of warm-up",
+			perCall, bytes, opt.SnapshotEvery, s.duration, s.warmUp),
+		systems: []string{"hashicorp-tuned", "dragonboat-pebble", "dragonboat-tan", "muster", "typed"},
+		cells:   []cellSpec{{options: opt, Proposers: 1, PerCall: perCall, WarmUp: s.warmUp, Duration: s.duration}},
+		write:   writeRates,
+	}
+}
+
+func writeRates(r *measure.Report, w io.Writer) error {
+	if err := r.WriteRows(w); err != nil {
+		return err
+	}
+	return r.WriteRates(w)
 }
 
 // measureThroughput runs a closed loop, and counts allocations and snapshots.
@@ -62,6 +79,9 @@ func (s cellSpec) measureThroughput(ctx context.Context, c cluster, propose meas
 	})
 	if err != nil {
 		return w, err
+	}
+	if n := float64(s.PerCall); n > 0 { // count commands, not calls
+		w.Ops, w.PerSecond, w.CPUPerOp, w.OwnCPU = w.Ops*s.PerCall, w.PerSecond*n, w.CPUPerOp/n, w.OwnCPU/n
 	}
 	w.Allocs = float64(mallocs[1]-mallocs[0]) / float64(max(w.Ops, 1))
 	for i := range members {

@@ -16,6 +16,9 @@ type cluster interface {
 	// Propose returns nil once the leader has committed the command and its
 	// state machine has applied it. It is called by many goroutines. ctx must have a deadline.
 	Propose(ctx context.Context, command []byte) error
+	// ProposeAll is like Propose for many commands, which one goroutine passes to the library's asynchronous or batched
+	// call. It returns once it has the result of each.
+	ProposeAll(ctx context.Context, commands [][]byte) error
 	// Applied returns the highest number of commands that a member has applied.
 	Applied() uint64
 	// Saved returns how often each member has saved its state.

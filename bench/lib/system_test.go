@@ -50,6 +50,26 @@ func TestSnapshotsAreAutomatic(t *testing.T) {
 	}
 }
 
+// Each system has applied all commands of a call when it returns, even more than its queues hold.
+func TestProposeAllWaitsForAllCommands(t *testing.T) {
+	for _, name := range []string{"hashicorp-tuned", "dragonboat-tan", "muster", "typed"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			c, err := systems[name].start(ctx, options{Dir: t.TempDir(), StateBytes: 1 << 16, CommandBytes: 8, SnapshotEvery: 1 << 20})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer c.Close()
+			const n = 10_000
+			if err := c.ProposeAll(ctx, slices.Repeat([][]byte{randomBytes(8)}, n)); err != nil || c.Applied() != n {
+				t.Errorf("got %v and %d applied commands, want %d", err, c.Applied(), n)
+			}
+		})
+	}
+}
+
 func TestWrongFlagsAreRefused(t *testing.T) {
 	for args, want := range map[string]string{
 		"-systems muster,paxos": `unknown system "paxos": choose from dragonboat-pebble, `,

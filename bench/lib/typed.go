@@ -68,6 +68,16 @@ func (c *typedCluster[C]) Propose(ctx context.Context, command []byte) error {
 	return err
 }
 
+// ProposeAll implements cluster.
+func (c *typedCluster[C]) ProposeAll(ctx context.Context, commands [][]byte) error {
+	values := make([]C, len(commands))
+	for i, command := range commands {
+		values[i] = C{Data: command}
+	}
+	_, err := c.replicas[c.leader].SubmitAll(ctx, values)
+	return err
+}
+
 // typedState adapts the benchmark's state machine to package typed. That package starts from the zero value, so the
 // field state is nil until the first command.
 type typedState struct{ state *state }
