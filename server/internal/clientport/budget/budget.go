@@ -150,8 +150,8 @@ func (a *Account) shareFor(n int64) *share {
 // for the account's outstanding responses to be sent, so a client that stops reading gets no more memory. The caller
 // must release any other reservations on the account beforehand.
 func (a *Account) Reserve(ctx context.Context, n int64) (*Reservation, error) {
-	if most := a.budget.MaxResponse; most > 0 && n > most && a.request.Kind == Unary {
-		return nil, wording.Errorf("%w: it needs %d bytes, and {--max-response-bytes} is %d", ErrTooLarge, n, most)
+	if a.exceedsLimit(n) {
+		return nil, wording.Errorf("%w: it needs %d bytes, and {--max-response-bytes} is %d", ErrTooLarge, n, a.budget.MaxResponse)
 	}
 	if idle := a.whenIdle(); idle != nil {
 		if err := a.budget.wait(ctx, idle); err != nil {
@@ -187,6 +187,11 @@ func (a *Account) Reserve(ctx context.Context, n int64) (*Reservation, error) {
 	return nil, err
 }
 
+// exceedsLimit reports whether a response of n bytes is larger than Budget.MaxResponse permits.
+func (a *Account) exceedsLimit(n int64) bool {
+	return a.request.Kind == Unary && a.budget.MaxResponse > 0 && n > a.budget.MaxResponse
+}
+
 // whenIdle returns a channel that is closed once a has no response in flight, or nil if it has none now.
 func (a *Account) whenIdle() <-chan struct{} {
 	a.budget.mu.Lock()
@@ -216,7 +221,7 @@ func (a *Account) TryReserve(n int64) *Reservation {
 	b, own := a.budget, a.shareFor(n)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !own.canSpare(n) {
+	if !own.canSpare(n) || a.exceedsLimit(n) {
 		return nil
 	}
 	r := &Reservation{account: a, bytes: n}

@@ -125,7 +125,7 @@ func (r *Reservation) TryGrow(n int64) bool {
 	b := r.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if r.share == nil || !r.share.canSpare(n-r.bytes) {
+	if r.share == nil || !r.share.canSpare(n-r.bytes) || r.account.exceedsLimit(n) {
 		return false
 	}
 	r.count(n - r.bytes)

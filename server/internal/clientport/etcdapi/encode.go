@@ -197,11 +197,17 @@ func (e *encoder) field(m protoreflect.Message, f protoreflect.FieldDescriptor) 
 	if !f.IsList() {
 		return e.value(f, m.Get(f))
 	}
+	number := f.Number()
 	switch r := m.Interface().(type) { // each has one list
 	case *pb.RangeResponse:
-		e.keyValues(f.Number(), r.Kvs)
+		e.keyValues(number, r.Kvs)
 	case *pb.DeleteRangeResponse:
-		e.keyValues(f.Number(), r.PrevKvs)
+		e.keyValues(number, r.PrevKvs)
+	case *pb.LeaseTimeToLiveResponse:
+		for _, key := range r.Keys {
+			e.begin(number, len(key))
+			e.write(key)
+		}
 	case *pb.TxnResponse:
 		for _, op := range r.Responses {
 			if err := e.value(f, protoreflect.ValueOfMessage(op.ProtoReflect())); err != nil {

@@ -7,10 +7,10 @@ import (
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/server/internal/clientport/budget"
 )
 
 // Leases renews leases and knows how long they have left. Only the leader tracks the
@@ -65,57 +65,93 @@ func (s *leaseService) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest
 	return write[*pb.LeaseRevokeResponse](ctx, s.Server, &pb.LeaseRevokeRequest{ID: r.GetID()})
 }
 
+// LeaseTimeToLive implements etcd's Lease.LeaseTimeToLive. It lists the keys in one pass if the budget has the memory
+// to spare. Otherwise that pass measures the response, and the call waits for its memory.
 func (s *leaseService) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
-	var resp *pb.LeaseTimeToLiveResponse
-	err := s.fit(ctx, nil, nil, func(allowed int64) (int64, error) {
-		found, err := s.timeToLive(ctx, r)
-		needed := int64(proto.Size(found) + len(found.GetKeys())*sliceBytes)
-		if needed <= allowed {
-			resp = found
-		}
-		return needed, err
-	})
+	var spare spareMemory
+	if r.GetKeys() {
+		spare.account = s.Account(ctx, budget.Unary, nil, nil)
+	}
+	resp, needed, err := s.timeToLive(ctx, r, spare.fits)
+	if resp != nil {
+		holdUntilSent(ctx, spare.held)
+		return resp, nil
+	}
+	spare.held.Release()
+	if err == nil {
+		err = s.fit(ctx, nil, nil, func(allowed int64) (_ int64, err error) {
+			if needed <= allowed {
+				resp, needed, err = s.timeToLive(ctx, r, func(n int) bool { return int64(n) <= allowed })
+			}
+			return needed, err
+		})
+	}
 	return resp, s.toGRPC(err)
 }
 
-// These are the sizes in memory of a slice header, and of one lease in a list of leases.
-const sliceBytes, listedLeaseBytes = 24, 64
+// These are the sizes in memory of one key in a list, without its bytes, and of one lease in a list of leases.
+const listedKeyBytes, listedLeaseBytes = 28, 64
 
 // timeToLive returns a lease's remaining time, and its keys if r asks for them. Unlike in etcd, the keys come from this
 // member, not from the leader.
-func (s *leaseService) timeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+//
+// It calls fits with the growing size of the keys in bytes, and returns their final size. If fits returns false, the
+// response is nil.
+func (s *leaseService) timeToLive(
+	ctx context.Context, r *pb.LeaseTimeToLiveRequest, fits func(bytes int) bool,
+) (_ *pb.LeaseTimeToLiveResponse, needed int64, _ error) {
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
 	if r.GetKeys() {
 		if err := s.readIndex(ctx); err != nil {
-			return nil, s.toGRPC(err)
+			return nil, 0, s.toGRPC(err)
 		}
 		if err := s.mayReadLeases(ctx, r.GetID()); err != nil {
-			return nil, err
+			return nil, 0, err
 		}
 	}
 	left, granted, ok, err := s.cfg.Leases.Left(ctx, r.GetID())
 	if err != nil {
-		return nil, s.toGRPC(err)
+		return nil, 0, s.toGRPC(err)
 	}
 	if !ok {
-		return &pb.LeaseTimeToLiveResponse{Header: s.header(), ID: r.GetID(), TTL: -1}, nil
+		return &pb.LeaseTimeToLiveResponse{Header: s.header(), ID: r.GetID(), TTL: -1}, 0, nil
 	}
-	resp := &pb.LeaseTimeToLiveResponse{ID: r.GetID(), TTL: left, GrantedTTL: granted}
+	keys := new(keyList)
 	if r.GetKeys() {
 		err := s.eachLeaseKey(ctx, []int64{r.GetID()}, func(key []byte) error {
-			resp.Keys = append(resp.Keys, slices.Clone(key))
+			if needed += int64(len(key) + listedKeyBytes); keys != nil && fits(int(needed)) {
+				keys.add(key)
+			} else {
+				keys = nil
+			}
 			return nil
 		})
 		if err == nil { // check again: keys that the caller may not read may have been attached since
 			err = s.mayReadLeases(ctx, r.GetID())
 		}
-		if err != nil {
-			return nil, s.toGRPC(err)
+		if err != nil || keys == nil {
+			return nil, needed, s.toGRPC(err)
 		}
 	}
-	resp.Header = s.header()
-	return resp, nil
+	return &pb.LeaseTimeToLiveResponse{Header: s.header(), ID: r.GetID(), TTL: left, GrantedTTL: granted, Keys: keys.list}, needed, nil
+}
+
+// keyList collects copies of keys, with few allocations.
+type keyList struct {
+	list  [][]byte
+	block []byte // holds the latest keys
+}
+
+func (l *keyList) add(key []byte) {
+	if len(key) > cap(l.block)-len(l.block) {
+		l.block = make([]byte, 0, max(len(key), min(2*cap(l.block), chunkBytes)))
+	}
+	if len(l.list) == cap(l.list) {
+		l.list = slices.Grow(l.list, len(l.list)) // append would grow a long list by only a quarter
+	}
+	l.block = append(l.block, key...)
+	l.list = append(l.list, slices.Clip(l.block[len(l.block)-len(key):]))
 }
 
 // LeaseLeases implements etcd's Lease.LeaseLeases. As in etcd, it lists the leases

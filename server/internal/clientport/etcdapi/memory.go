@@ -124,6 +124,31 @@ func (s *Server) fit(ctx context.Context, key, end []byte, build func(allowed in
 	return err
 }
 
+// spareMemory is a reservation that grows with a response, for as long as the budget has room to spare.
+type spareMemory struct {
+	account  *budget.Account
+	held     *budget.Reservation // nil while the response is small
+	reserved int64               // the size of held
+}
+
+// fits reports whether the response may grow to the given number of bytes.
+func (m *spareMemory) fits(bytes int) bool {
+	n := int64(bytes)
+	if n <= max(budget.Small, m.reserved) {
+		return true
+	}
+	n += n / 2 // so that not every key or event asks the budget
+	if m.held == nil {
+		if m.held = m.account.TryReserve(n); m.held == nil {
+			return false
+		}
+	} else if !m.held.TryGrow(n) {
+		return false
+	}
+	m.reserved = n
+	return true
+}
+
 // neededBy returns the number of bytes that a read needs, if err says that the read exceeded its memory limit.
 // Otherwise it returns 0 and err. These are the results that [budget.Fit] expects from its callback.
 func neededBy(err error) (int64, error) {

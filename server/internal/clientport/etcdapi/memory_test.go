@@ -196,7 +196,7 @@ func TestListsAreComplete(t *testing.T) {
 	})
 }
 
-// scanCounter counts the reads of ranges, including those that only measure a response.
+// scanCounter counts the reads of ranges and of the keys of leases, including those that only measure a response.
 type scanCounter struct {
 	Store
 	scans atomic.Int64
@@ -205,6 +205,58 @@ type scanCounter struct {
 func (s *scanCounter) RangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes int64) (*pb.RangeResponse, error) {
 	s.scans.Add(1)
 	return s.Store.RangeWithin(ctx, r, maxBytes)
+}
+
+func (s *scanCounter) EachLeaseKey(ctx context.Context, id int64, visit func([]byte) error) error {
+	s.scans.Add(1)
+	return s.Store.EachLeaseKey(ctx, id, visit)
+}
+
+func TestKeysOfALeaseAreReadOnceIfThereIsMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var store scanCounter
+		r := newRig(t, func(c *Config) {
+			store.Store, c.Store, c.Budget = c.Store, &store, budget.New(16<<20, slog.New(slog.DiscardHandler))
+		})
+		c, memory := r.client(t), r.api.cfg.Budget
+		lease, err := c.Grant(t.Context(), 60)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var want [][]byte
+		for i := range 50 {
+			want = append(want, fmt.Appendf(nil, "%02d%s", i, strings.Repeat("k", 100*i)))
+			if _, err := c.Put(t.Context(), string(want[i]), "", clientv3.WithLease(lease.ID)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		list := func(wantScans int64) {
+			t.Helper()
+			store.scans.Store(0)
+			resp, err := c.TimeToLive(t.Context(), lease.ID, clientv3.WithAttachedKeys())
+			if err != nil || !slices.EqualFunc(resp.Keys, want, slices.Equal) || store.scans.Load() != wantScans {
+				t.Errorf("%d scans, want %d and all keys; error: %v", store.scans.Load(), wantScans, err)
+			}
+			if synctest.Wait(); memory.Stats().Used != 0 {
+				t.Errorf("%d bytes stay reserved", memory.Stats().Used)
+			}
+		}
+		list(1)
+
+		for range 200 {
+			time.AfterFunc(time.Second, memory.Open(budget.Request{}).Charge(100<<10).Release)
+		}
+		time.AfterFunc(time.Second, memory.Open(budget.Request{}).Charge(memory.Limit()).Release)
+		began := time.Now()
+		if list(2); time.Since(began) < time.Second {
+			t.Error("the call has not waited for memory")
+		}
+
+		memory.MaxResponse = 100 << 10
+		if _, err := c.TimeToLive(t.Context(), lease.ID, clientv3.WithAttachedKeys()); status.Code(err) != codes.ResourceExhausted {
+			t.Errorf("above the maximum: got %v, want a refusal", err)
+		}
+	})
 }
 
 func TestListThatExceedsTheGuessIsReadTwice(t *testing.T) {

@@ -19,9 +19,7 @@ import (
 // [budget.Small] only while the memory budget has room to spare. So when many streams lag, they get small batches
 // instead of waiting, and a stream whose client doesn't read holds little memory.
 type batchMemory struct {
-	account  *budget.Account     // nil before the first watch
-	held     *budget.Reservation // nil while the batch is small
-	reserved int64               // the size of held
+	spareMemory // its account is nil before the first watch
 
 	paused  []pausedWatches          // memory has been requested for the first
 	granted chan *budget.Reservation // receives that memory; nil while no watch is paused
@@ -32,24 +30,6 @@ type batchMemory struct {
 type pausedWatches struct {
 	ids   []int64
 	bytes int64
-}
-
-// fits reports whether the batch may grow to the given number of bytes.
-func (m *batchMemory) fits(bytes int) bool {
-	n := int64(bytes)
-	if n <= max(budget.Small, m.reserved) {
-		return true
-	}
-	n += n / 2 // so that not every event asks the budget
-	if m.held == nil {
-		if m.held = m.account.TryReserve(n); m.held == nil {
-			return false
-		}
-	} else if !m.held.TryGrow(n) {
-		return false
-	}
-	m.reserved = n
-	return true
 }
 
 // take returns the memory reservation of the current batch of watch events, or nil, and prepares for the next batch.
