@@ -137,7 +137,7 @@ func withCheckpoint(s *Store, f func(*engine.Database, pebble.Reader, *engine.St
 	}
 	dir, opened := engineOf(s).Path(fmt.Sprint(engine.TempPrefix, s.tempDirs.Add(1))), false
 	err := engineOf(s).Use(func(d *engine.Database) error {
-		return engineOf(s).WithCheckpoint(d, dir, func(db pebble.Reader) error {
+		return engineOf(s).WithCheckpoint(d, dir, func(db *engine.Checkpoint) error {
 			opened = true
 			st, err := engine.ReadState(db, nil)
 			if err != nil {

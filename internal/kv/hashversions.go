@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable/blob"
 
 	"github.com/musterhq/muster/internal/kv/engine"
 	"github.com/musterhq/muster/internal/kv/mvcc"
@@ -17,16 +18,30 @@ import (
 )
 
 // The checksum covers the key versions in the order of their keys, in which consecutive values come from up to hundreds
-// of blob files. Fetching them in that order would get slower as the store grows. So hashVersions collects many versions,
-// checksums each of them in the order of the files, and then combines the results in the order of the keys.
+// of blob files. Fetching them in that order would get slower as the store grows. So in a checkpoint, from which a large
+// store is hashed, hashVersions collects many versions, checksums each of them in the order of the files, and then
+// combines the results in the order of the keys.
 
 // hashVersions adds to h the key versions that can be read at revision rev or before. r is a view of d. The scan is
 // throttled only if ctx comes from [wait.AllowPauses].
 func hashVersions(ctx context.Context, h *checksum, d *engine.Database, r pebble.Reader, rev, compacted int64) error {
-	b := hashBatch{versionHash: newVersionHash(h, rev, compacted), pace: d.PaceScan(wait.PausesAllowed(ctx))}
-	b.unfetched = map[uint64][]unfetchedValue{}
-	lower, upper := mvcc.VersionBounds()
-	if err := walkVersions(ctx, r, lower, upper, rev, compacted, func() error { return b.finish(ctx) }, b.visit); err != nil {
+	versions, pace := newVersionHash(h, rev, compacted), d.PaceScan(wait.PausesAllowed(ctx))
+	var err error
+	if c, ok := r.(*engine.Checkpoint); ok {
+		err = c.ReadBlobs(func(blobs *blob.ValueFetcher) error {
+			b := hashBatch{versionHash: versions, pace: pace, blobs: blobs, unfetched: map[uint64][]unfetchedValue{}}
+			lower, upper := mvcc.VersionBounds()
+			return walkVersions(ctx, r, lower, upper, rev, compacted, func() error { return b.finish(ctx) }, b.visit)
+		})
+	} else {
+		err = scanVersions(ctx, r, rev, compacted, func(c mvcc.Change, isReadable bool) error {
+			if isReadable {
+				pace(versions.addVersion(h, &c))
+			}
+			return nil
+		})
+	}
+	if err != nil {
 		return fmt.Errorf("hash of revision %d: %w", rev, err)
 	}
 	return nil
@@ -59,10 +74,11 @@ func (h *versionHash) addVersion(to *checksum, c *mvcc.Change) int {
 type hashBatch struct {
 	*versionHash
 	pace      func(n int)
+	blobs     *blob.ValueFetcher
 	reader    mvcc.Reader                 // used to decode versions
 	parts     []checksumPart              // one for each version, in the order of the keys
 	unfetched map[uint64][]unfetchedValue // by the ID of the blob file, whose values are in the order of the keys
-	buf       []byte                      // holds the keys and handles of unfetched
+	keys      []byte                      // of unfetched
 }
 
 // checksumPart is the checksum of some bytes, in a form that can be appended to another checksum.
@@ -73,11 +89,10 @@ type checksumPart struct {
 
 // unfetchedValue is a key version whose value is in a blob file.
 type unfetchedValue struct {
-	key     []byte
-	at      mvcc.Revision
-	handle  []byte
-	fetcher pebble.LazyFetcher
-	part    int // index in hashBatch.parts
+	handle   blob.Handle
+	at       mvcc.Revision
+	from, to int32 // of its key in hashBatch.keys
+	part     int32 // index in hashBatch.parts
 }
 
 // visit adds the key version at the iterator's position to the batch; see walkVersions.
@@ -86,15 +101,18 @@ func (b *hashBatch) visit(it *pebble.Iterator, isReadable bool) (n int, err erro
 		return 0, nil
 	}
 	if lazy := it.LazyValue(); lazy.Fetcher != nil && lazy.Fetcher.BlobFileID != 0 {
-		v, file := unfetchedValue{part: len(b.parts)}, uint64(lazy.Fetcher.BlobFileID)
-		v.key, v.at, err = b.reader.DecodeKey(it)
-		b.buf = append(b.buf, v.key...)
-		v.key = b.buf[len(b.buf)-len(v.key):]
-		lazy, b.buf = lazy.Clone(b.buf, &v.fetcher)
-		v.handle = lazy.ValueOrHandle
-		b.parts, b.unfetched[file] = append(b.parts, checksumPart{}), append(b.unfetched[file], v)
-		b.pace(len(v.key))
-		const unfetchedBytes = 128 // of memory
+		key, at, err := b.reader.DecodeKey(it)
+		file, place := lazy.Fetcher.BlobFileID, blob.DecodeHandleSuffix(lazy.ValueOrHandle)
+		b.unfetched[uint64(file)] = append(b.unfetched[uint64(file)], unfetchedValue{
+			handle: blob.Handle{BlobFileID: file, ValueLen: uint32(lazy.Len()), BlockID: place.BlockID, ValueID: place.ValueID},
+			at:     at,
+			from:   int32(len(b.keys)),
+			to:     int32(len(b.keys) + len(key)),
+			part:   int32(len(b.parts)),
+		})
+		b.parts, b.keys = append(b.parts, checksumPart{}), append(b.keys, key...)
+		b.pace(len(key))
+		const unfetchedBytes = 64 // of memory
 		return unfetchedBytes, err
 	}
 	c, err := b.reader.Decode(it)
@@ -110,14 +128,15 @@ func (b *hashBatch) visit(it *pebble.Iterator, isReadable bool) (n int, err erro
 	return len(c.Value), nil
 }
 
-// finish fetches the missing values, adds all versions to the checksum, and empties the batch. Their iterator must still
-// be open.
+// finish fetches the missing values, adds all versions to the checksum, and empties the batch.
 func (b *hashBatch) finish(ctx context.Context) error {
 	for _, file := range slices.Sorted(maps.Keys(b.unfetched)) {
-		for i := range b.unfetched[file] {
-			v := &b.unfetched[file][i]
-			c, lazy := mvcc.Change{Key: v.key, Revision: v.at}, pebble.LazyValue{ValueOrHandle: v.handle, Fetcher: &v.fetcher}
-			stored, _, err := lazy.Value(nil)
+		for _, v := range b.unfetched[file] {
+			c := mvcc.Change{Key: b.keys[v.from:v.to], Revision: v.at}
+			stored, _, err := b.blobs.Fetch(ctx, v.handle.BlobFileID, v.handle.BlockID, v.handle.ValueID)
+			if err == nil && len(stored) != int(v.handle.ValueLen) {
+				err = fmt.Errorf("damaged store: the value of key %q has %d bytes, want %d", c.Key, len(stored), v.handle.ValueLen)
+			}
 			if err = cmp.Or(err, ctx.Err(), c.SetStored(stored)); err != nil {
 				return err
 			}
@@ -130,7 +149,7 @@ func (b *hashBatch) finish(ctx context.Context) error {
 		b.pace(p.len / 16) // checksumming zeros is much faster than reading values
 	}
 	clear(b.unfetched)
-	b.parts, b.buf = b.parts[:0], b.buf[:0]
+	b.parts, b.keys = b.parts[:0], b.keys[:0]
 	return nil
 }
 

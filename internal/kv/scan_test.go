@@ -2,6 +2,7 @@ package kv
 
 import (
 	"context"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -112,12 +113,34 @@ func TestScansOfManyBlobFiles(t *testing.T) {
 			if size := int64(d.engine().Live().Metrics().BlobFiles.LiveSize); r.bytes < size/2 || r.bytes > size*11/10 {
 				t.Errorf("the %s has read %d bytes of %d", name, r.bytes, size)
 			}
-			if r.random || len(r.prefetchEnds) == 0 || slices.ContainsFunc(r.prefetchEnds, func(end int64) bool { return end%(128<<10) != 0 }) {
+			// A hash reads each file from its start to its end, so the kernel reads ahead without being asked.
+			unaligned := slices.ContainsFunc(r.prefetchEnds, func(end int64) bool { return end%(128<<10) != 0 })
+			if r.random || unaligned || name != "hash" && len(r.prefetchEnds) == 0 {
 				t.Errorf("the %s lacks read-ahead: %+v", name, r)
 			}
 			if name == "hash" && r.switches > 2*files {
 				t.Errorf("the hash has moved to another blob file %d times", r.switches)
 			}
+		}
+	})
+}
+
+// A new buffer for each block would cost a third of a hash's CPU time.
+func TestHashReusesItsBuffers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const keys, size = 1000, 20_000
+		d := openDriver(t, Options{FS: vfs.NewMem(), CacheBytes: 1}, withBlobFiles, func(s *Store) { s.engine().NoMerging = true })
+		for i := range keys {
+			d.do(&pb.PutRequest{Key: numberedKey(i), Value: numberedValue(i, size)})
+		}
+		must(t, d.Prepare())
+		synctest.Wait()
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		d.hashKV(0)
+		runtime.ReadMemStats(&after)
+		if n := after.TotalAlloc - before.TotalAlloc; n > keys*size/4 {
+			t.Errorf("hashing %d bytes has allocated %d", keys*size, n)
 		}
 	})
 }

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -75,13 +76,19 @@ type blobReader struct {
 	dir      string
 	manifest Manifest
 	fetcher  blob.ValueFetcher
+	buffers  block.BufferPool // without it, Pebble allocates memory for each block
 }
+
+// maxBlobBuffers is how many buffers a blobReader uses at once: an index block and a block of values for each of the five
+// files that its fetcher keeps open, and one compressed block.
+const maxBlobBuffers = 2*5 + 1
 
 // newBlobReader returns a reader for the database in dir, which has the manifest m. The caller must close it.
 func (e *Engine) newBlobReader(dir string, m Manifest) *blobReader {
 	r := &blobReader{e: e, dir: dir, manifest: m}
 	files := newBlobLookup(r, nil, blob.FileMapping.Lookup)
-	r.fetcher.Init(files, files, block.NoReadEnv)
+	r.buffers.Init(maxBlobBuffers)
+	r.fetcher.Init(files, files, block.ReadEnv{BufferPool: &r.buffers})
 	return r
 }
 
@@ -92,7 +99,21 @@ func (r *blobReader) For(t tableInfo) sstable.TableBlobContext {
 }
 
 // Close closes the blob files that are open.
-func (r *blobReader) Close() error { return r.fetcher.Close() }
+func (r *blobReader) Close() error {
+	defer r.buffers.Release()
+	return r.fetcher.Close()
+}
+
+// ReadBlobs calls read with a fetcher for the blob files of c. Unlike an iterator's fetcher, it bypasses the cache and
+// reuses its buffers, so it suits a caller that reads each block once. Only one goroutine may use it.
+func (c *Checkpoint) ReadBlobs(read func(*blob.ValueFetcher) error) error {
+	m, err := c.engine.ReadManifest(c.dir)
+	if err != nil {
+		return readError(c.dir, err)
+	}
+	r := c.engine.newBlobReader(c.dir, m)
+	return cmp.Or(read(&r.fetcher), r.Close())
+}
 
 // blobLookup finds and opens the blob files that a table refers to. The type parameters stand for Pebble's types of IDs
 // and file numbers, which its exported interfaces use, but which are internal.

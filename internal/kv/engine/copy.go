@@ -43,8 +43,8 @@ func (e *Engine) CleanCopy(
 			return nil, err
 		}
 	}
-	err = e.WithCheckpoint(d, c.from, func(r pebble.Reader) (err error) {
-		c.db = r.(*pebble.DB)
+	err = e.WithCheckpoint(d, c.from, func(r *Checkpoint) (err error) {
+		c.db = r.DB
 		if st, err = ReadState(r, nil); err != nil {
 			return err
 		}

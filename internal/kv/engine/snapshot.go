@@ -87,9 +87,16 @@ func (e *Engine) BeginCheckpoint(dir string) (finish func(context.Context) error
 	}, nil
 }
 
+// Checkpoint is an open, read-only copy of a database.
+type Checkpoint struct {
+	*pebble.DB
+	engine *Engine
+	dir    string
+}
+
 // WithCheckpoint passes a read-only copy of d to the read callback. The copy includes everything applied so far, and
 // has its own small cache. It consists of hard links or copies in dir, which WithCheckpoint creates and afterwards removes.
-func (e *Engine) WithCheckpoint(d *Database, dir string, read func(pebble.Reader) error) (err error) {
+func (e *Engine) WithCheckpoint(d *Database, dir string, read func(*Checkpoint) error) (err error) {
 	if err := e.FlushPaced(d); err != nil {
 		return err
 	}
@@ -106,7 +113,7 @@ func (e *Engine) WithCheckpoint(d *Database, dir string, read func(pebble.Reader
 	if err != nil {
 		return readError(dir, err)
 	}
-	return errors.Join(read(db), db.Close())
+	return errors.Join(read(&Checkpoint{db, e, dir}), db.Close())
 }
 
 // snapshotState reads the applied index and the revisions from a Pebble checkpoint,
