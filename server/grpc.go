@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 	"github.com/musterhq/muster/server/internal/clientport/listener"
+	"github.com/musterhq/muster/server/internal/clientport/lockapi"
 )
 
 // GRPC configures the gRPC server. The defaults are those of etcd.
@@ -55,19 +56,18 @@ func (g GRPC) http2(streamWindow int64) *http.HTTP2Config {
 
 // interceptors returns everything that a gRPC call passes before its handler, in order. A unary request has been received
 // by then, within the limits on memory; see etcdapi/receive.go. Only the steps 1, 6 and 8 refuse calls of etcd's API.
-func (s *Server) interceptors() (options []grpc.ServerOption) {
+func (s *Server) interceptors() (unaries []grpc.UnaryServerInterceptor, streams []grpc.StreamServerInterceptor) {
 	add := func(unary grpc.UnaryServerInterceptor, stream grpc.StreamServerInterceptor) {
 		if unary != nil {
-			options = append(options, grpc.ChainUnaryInterceptor(unary))
+			unaries = append(unaries, unary)
 		}
 		if stream != nil {
-			options = append(options, grpc.ChainStreamInterceptor(stream))
+			streams = append(streams, stream)
 		}
 	}
 	add(nil, s.api.ReceiveStream)             // 1. Receive the messages of a stream, within the same limits.
 	add(nil, etcdapi.RefuseAfterFirstRenewal) // 2. Delay the refusal of a keep-alive stream until it has a request.
 	if s.tracer != nil {
-		options = append(options, s.tracer.Option())
 		add(s.tracer.Unary, s.tracer.Stream) // 3. Trace the call.
 	}
 	add(s.api.CountUnary, s.api.CountStream)           // 4. Count it for `muster top`.
@@ -80,13 +80,30 @@ func (s *Server) interceptors() (options []grpc.ServerOption) {
 	if len(s.custom.services) > 0 {
 		add(s.countCustomCall, nil) // 9. Make a stopping server wait for a call of the embedding program.
 	}
-	return options
+	return unaries, streams
+}
+
+// newLocks returns the Lock and Election services, which are clients of this server.
+func (s *Server) newLocks() *lockapi.Server {
+	if s.tracer != nil { // only gRPC's own server starts the span of a call
+		return lockapi.New(s.inProcess.Conn, s.onBehalf)
+	}
+	unaries, _ := s.interceptors()
+	desc, service := s.api.KV()
+	return lockapi.New(s.inProcess.Direct(desc, service, unaries), s.onBehalf)
 }
 
 // newGRPC returns the server of all gRPC services.
 func (s *Server) newGRPC() *grpc.Server {
 	cfg := s.cfg.GRPC
-	g := grpc.NewServer(slices.Concat(s.interceptors(), s.api.Options(), []grpc.ServerOption{
+	options := s.api.Options()
+	if s.tracer != nil {
+		options = append(options, s.tracer.Option())
+	}
+	unaries, streams := s.interceptors()
+	g := grpc.NewServer(slices.Concat(options, []grpc.ServerOption{
+		grpc.ChainUnaryInterceptor(unaries...),
+		grpc.ChainStreamInterceptor(streams...),
 		s.api.CountUnknownMethods(s.metrics.Calls.Has),
 		grpc.Creds(listener.Credentials()),
 		grpc.MaxConcurrentStreams(cfg.MaxConcurrentStreams),

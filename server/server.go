@@ -34,7 +34,6 @@ import (
 	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 	"github.com/musterhq/muster/server/internal/clientport/gateway"
 	"github.com/musterhq/muster/server/internal/clientport/listener"
-	"github.com/musterhq/muster/server/internal/clientport/lockapi"
 	"github.com/musterhq/muster/server/internal/clientport/telemetry"
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/service/lessor"
@@ -283,7 +282,7 @@ func newServer(
 		api.Reserve = s.reserve
 	}
 	s.api = etcdapi.New(api)
-	s.locks = lockapi.New(s.inProcess.Conn, s.onBehalf)
+	s.locks = s.newLocks()
 	s.gateway = gateway.New(s.inProcess.Conn, gateway.Limits{
 		MessageBytes: s.api.MaxMessageBytes(), Elements: s.api.MaxElements(), ElementsError: s.api.ElementsError,
 	}, s.intake)

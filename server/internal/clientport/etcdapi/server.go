@@ -252,12 +252,17 @@ func (s *Server) MaxMessageBytes() int { return s.cfg.MaxRequestBytes + overhead
 // Register adds the services to a gRPC server that has [Server.Options], and the interceptors [Server.ReceiveStream],
 // [Server.AdmitStream] and [Server.AdmitUnary].
 func (s *Server) Register(r grpc.ServiceRegistrar) {
-	r.RegisterService(s.withIntake(pb.KV_ServiceDesc, briefCall), &kvService{Server: s})
+	r.RegisterService(s.KV())
 	r.RegisterService(s.withIntake(pb.Lease_ServiceDesc, briefCall), &leaseService{Server: s})
 	r.RegisterService(s.withIntake(pb.Auth_ServiceDesc, briefCall), &authService{Server: s})
 	r.RegisterService(s.withIntake(pb.Cluster_ServiceDesc, briefCall), &clusterService{Server: s})
 	r.RegisterService(s.withIntake(pb.Maintenance_ServiceDesc, briefCall), &maintenanceService{Server: s})
 	pb.RegisterWatchServer(r, &watchService{Server: s})
+}
+
+// KV returns the description and the implementation of the KV service.
+func (s *Server) KV() (*grpc.ServiceDesc, any) {
+	return s.withIntake(pb.KV_ServiceDesc, briefCall), &kvService{Server: s}
 }
 
 // EndStreams ends all watch and keepalive streams, and refuses new ones. It also refuses
