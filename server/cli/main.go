@@ -42,20 +42,15 @@ func Main() {
 }
 
 // run executes a command line of muster.
-func run(p *cmdline.Process, args []string) cmdline.ExitCode {
-	if len(args) > 0 && args[0] == "serve" {
-		return execute(p, serveRoot, args)
-	}
-	return execute(p, rootCommand, args)
-}
+func run(p *cmdline.Process, args []string) cmdline.ExitCode { return execute(p, rootCommand, args) }
 
 // execute builds a root command with newRoot and runs it with args.
-func execute(p *cmdline.Process, newRoot func(*cmdline.Process) *cobra.Command, args []string) cmdline.ExitCode {
+func execute(p *cmdline.Process, newRoot func(*cmdline.Process, ...string) *cobra.Command, args []string) cmdline.ExitCode {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	out, ctx := cmdline.NewCheckedOutput(ctx, cmdline.Unchecked(p.Out))
 	p.Out, args = out, client.WithSwitchValues(servecmd.EtcdArgs(args))
-	root := newRoot(p)
+	root := newRoot(p, args...)
 	if len(args) > 0 && strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
 		eachCommand(root, func(cmd *cobra.Command) { addCompletions(p, cmd) })
 	}
@@ -84,7 +79,8 @@ func execute(p *cmdline.Process, newRoot func(*cmdline.Process) *cobra.Command, 
 // example, a link named etcd runs `muster serve --etcd-flags`.
 func runAs(p *cmdline.Process, program string, args []string) cmdline.ExitCode {
 	if servecmd.ContainerName(program) == "etcdutl" {
-		return execute(p, func(p *cmdline.Process) *cobra.Command { return backupcmd.Etcdutl(p, servecmd.NewDataDir) }, args)
+		etcdutl := func(p *cmdline.Process, _ ...string) *cobra.Command { return backupcmd.Etcdutl(p, servecmd.NewDataDir) }
+		return execute(p, etcdutl, args)
 	}
 	args, external := servecmd.ContainerCommand(program, args, p.Env)
 	if !external {

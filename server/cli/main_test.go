@@ -95,12 +95,23 @@ func nobody(t testing.TB) string {
 	return bubble.FreeAddr(t)
 }
 
-// A member keeps the commands that it has built in memory for as long as it runs.
-func TestServeBuildsNoOtherCommands(t *testing.T) {
+// Building commands delays each run, and a member keeps them in memory for as long as it runs.
+func TestCommandBuildsNoOtherCommands(t *testing.T) {
 	all := testing.AllocsPerRun(1, func() { rootCommand(new(cmdline.Process)) })
-	serve := testing.AllocsPerRun(1, func() { runMuster(nil, "serve", "extra") })
-	if serve > all/2 {
-		t.Errorf("parsing `muster serve` takes %v allocations, want at most half of the %v for all commands", serve, all)
+	for _, name := range []string{"serve", "get"} {
+		if one := testing.AllocsPerRun(1, func() { runMuster(nil, name, "a", "b", "c") }); one > all/2 {
+			t.Errorf("parsing `muster %s` takes %v allocations, want at most half of the %v for all commands", name, one, all)
+		}
+	}
+}
+
+func TestCommandsAreListedByTheirNames(t *testing.T) {
+	for _, group := range commandGroups() {
+		for name, build := range group.commands {
+			if c := build(new(cmdline.Process)); c.Name() != name {
+				t.Errorf("%s is listed as %s", c.Name(), name)
+			}
+		}
 	}
 }
 

@@ -38,56 +38,77 @@ find each other, form a cluster, and replace members that fail.
 	return root
 }
 
-// serveRoot returns the command `muster` with only the subcommands that run a member. The other subcommands and
-// their flags would take a fifth of an idle member's heap.
-func serveRoot(p *cmdline.Process) *cobra.Command {
-	root := emptyRoot()
-	root.AddCommand(servecmd.Serve(p), servecmd.ServeEtcd(p))
-	return root
+// newCommand builds a command with its flags and subcommands.
+type newCommand func(*cmdline.Process) *cobra.Command
+
+// commandGroup is a section of the help.
+type commandGroup struct {
+	title    string
+	commands map[string]newCommand // by name
 }
 
-// rootCommand returns the command `muster` with all subcommands.
-func rootCommand(p *cmdline.Process) *cobra.Command {
-	root, restore := emptyRoot(), backupcmd.Restore(p)
-	if servecmd.InContainer(p.Env) {
-		_ = restore.Flag("data-dir").Value.Set(servecmd.ContainerDataDir) // every string is valid
+// commandGroups lists the subcommands of `muster`.
+func commandGroups() []commandGroup {
+	return []commandGroup{
+		{"Run members:", map[string]newCommand{
+			"demo": demoCommand, "serve": servecmd.Serve, servecmd.EtcdCommand: servecmd.ServeEtcd,
+		}},
+		{"Read and write keys:", map[string]newCommand{
+			"del": clustercmd.Del, "get": clustercmd.Get, "history": clustercmd.History, "lease": clustercmd.Lease,
+			"lock": clustercmd.Lock, "put": clustercmd.Put, "txn": clustercmd.Txn, "watch": clustercmd.Watch,
+		}},
+		{"Users and maintenance:", map[string]newCommand{
+			"alarm": clustercmd.Alarm, "auth": clustercmd.Auth, "compact": clustercmd.Compact, "du": clustercmd.Du,
+			"quota": clustercmd.Quota, "role": clustercmd.Role, "user": clustercmd.User,
+		}},
+		{"Inspect the cluster:", map[string]newCommand{
+			"check": clustercmd.Check, "console": clustercmd.Console, "healthcheck": servecmd.Healthcheck,
+			"members": clustercmd.Members, "plan": clustercmd.Plan, "status": clustercmd.Status, "top": clustercmd.Top,
+			"version": versionCommand, "why": clustercmd.Why,
+		}},
+		{"Change the cluster:", map[string]newCommand{
+			"approve": clustercmd.Approve, "leave": clustercmd.Leave, "pause": clustercmd.Pause, "policy": clustercmd.Policy,
+			"promote": clustercmd.Promote, "remove": clustercmd.Remove, "resume": clustercmd.Resume, "transfer": clustercmd.Transfer,
+		}},
+		{"Cluster tokens and certificates:", map[string]newCommand{"cert": clustercmd.Cert, "token": clustercmd.Token}},
+		{"Backup, recovery and migration:", map[string]newCommand{
+			"abandon-genesis": recovercmd.AbandonGenesis, "backup": backupcmd.Backup, "export-etcd": backupcmd.ExportEtcd,
+			"migrate": clustercmd.Migrate, "recover": recovercmd.Recover, "restore": restoreCommand, "snapshot": backupcmd.Snapshot,
+		}},
 	}
-	for _, group := range []struct {
-		title    string
-		commands []*cobra.Command
-	}{
-		{"Run members:", []*cobra.Command{servecmd.Demo(p, runInDemo), servecmd.Serve(p), servecmd.ServeEtcd(p)}},
-		{"Read and write keys:", []*cobra.Command{
-			clustercmd.Del(p), clustercmd.Get(p), clustercmd.History(p), clustercmd.Lease(p), clustercmd.Lock(p), clustercmd.Put(p),
-			clustercmd.Txn(p), clustercmd.Watch(p),
-		}},
-		{"Users and maintenance:", []*cobra.Command{
-			clustercmd.Alarm(p), clustercmd.Auth(p), clustercmd.Compact(p), clustercmd.Du(p), clustercmd.Quota(p),
-			clustercmd.Role(p), clustercmd.User(p),
-		}},
-		{"Inspect the cluster:", []*cobra.Command{
-			clustercmd.Check(p), clustercmd.Console(p), servecmd.Healthcheck(p), clustercmd.Members(p), clustercmd.Plan(p),
-			clustercmd.Status(p), clustercmd.Top(p), versionCommand(p), clustercmd.Why(p),
-		}},
-		{"Change the cluster:", []*cobra.Command{
-			clustercmd.Approve(p), clustercmd.Leave(p), clustercmd.Pause(p), clustercmd.Policy(p),
-			clustercmd.Promote(p), clustercmd.Remove(p), clustercmd.Resume(p), clustercmd.Transfer(p),
-		}},
-		{"Cluster tokens and certificates:", []*cobra.Command{clustercmd.Cert(p), clustercmd.Token(p)}},
-		{"Backup, recovery and migration:", []*cobra.Command{
-			recovercmd.AbandonGenesis(p), backupcmd.Backup(p), backupcmd.ExportEtcd(p), clustercmd.Migrate(p),
-			recovercmd.Recover(p), restore, backupcmd.Snapshot(p),
-		}},
-	} {
+}
+
+// rootCommand returns the command `muster`, for running args. If they begin with the name of a subcommand, it has only
+// that one. Building all of them would slow down each command, and take a fifth of an idle member's heap.
+func rootCommand(p *cmdline.Process, args ...string) *cobra.Command {
+	root, groups := emptyRoot(), commandGroups()
+	defer eachCommand(root, declareChanges)
+	for _, group := range groups {
+		if len(args) > 0 && group.commands[args[0]] != nil {
+			root.AddCommand(group.commands[args[0]](p))
+			return root
+		}
+	}
+	for _, group := range groups {
 		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})
-		for _, c := range group.commands {
+		for _, build := range group.commands { // cobra sorts them
+			c := build(p)
 			c.GroupID = group.title
 			root.AddCommand(c)
 		}
 	}
 	root.AddCommand(exitCodesTopic(), manCommand())
-	eachCommand(root, declareChanges)
 	return root
+}
+
+func demoCommand(p *cmdline.Process) *cobra.Command { return servecmd.Demo(p, runInDemo) }
+
+func restoreCommand(p *cmdline.Process) *cobra.Command {
+	restore := backupcmd.Restore(p)
+	if servecmd.InContainer(p.Env) {
+		_ = restore.Flag("data-dir").Value.Set(servecmd.ContainerDataDir) // every string is valid
+	}
+	return restore
 }
 
 func exitCodesTopic() *cobra.Command {
@@ -123,7 +144,7 @@ func printUsage(cmd *cobra.Command) error {
 func runInDemo(ctx context.Context, out io.Writer, args []string) {
 	// `put KEY -` reads its value from standard input. Supply "-" there, so that it stores a literal dash.
 	p := &cmdline.Process{In: strings.NewReader("-"), Out: out, Err: out}
-	root := rootCommand(p)
+	root := rootCommand(p, args...)
 	root.SetArgs(args)
 	cmd, err := root.ExecuteContextC(ctx)
 	if err := cmdline.PrinterOf(cmd.Flags()).Finish(err); err != nil {

@@ -22,9 +22,9 @@ import (
 	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
 )
 
-// etcdCommand is the hidden command behind `muster serve --etcd-flags`. It needs its own flag parser, because etcd
+// EtcdCommand is the hidden command behind `muster serve --etcd-flags`. It needs its own flag parser, because etcd
 // allows single-dash flags, and some etcd flags share a name with a muster flag but take different values.
-const etcdCommand = "serve-etcd-flags"
+const EtcdCommand = "serve-etcd-flags"
 
 // EtcdArgs replaces `serve --etcd-flags` in args by the name of the hidden command that implements it.
 func EtcdArgs(args []string) []string {
@@ -32,13 +32,13 @@ func EtcdArgs(args []string) []string {
 	if i < 1 || args[0] != "serve" {
 		return args
 	}
-	return slices.Concat([]string{etcdCommand}, args[1:i], args[i+1:])
+	return slices.Concat([]string{EtcdCommand}, args[1:i], args[i+1:])
 }
 
 // Program determines from the command line and the environment how messages should name settings and commands.
 func Program(args []string, env map[string]string) wording.Program {
 	switch {
-	case slices.Index(EtcdArgs(args), etcdCommand) == 0:
+	case slices.Index(EtcdArgs(args), EtcdCommand) == 0:
 		return wording.EtcdFlags
 	case InContainer(env):
 		return wording.Container
@@ -86,7 +86,7 @@ func isNewWithoutCluster(flags *serveflags.Flags) bool {
 // ServeEtcd returns the command `muster serve --etcd-flags`.
 func ServeEtcd(p *cmdline.Process) *cobra.Command {
 	return &cobra.Command{
-		Use: etcdCommand, Hidden: true, DisableFlagParsing: true,
+		Use: EtcdCommand, Hidden: true, DisableFlagParsing: true,
 		Short: "serve --etcd-flags",
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			run, discovery := serve, cmd.Context()

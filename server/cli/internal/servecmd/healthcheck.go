@@ -147,7 +147,7 @@ func memberConfig(m containerMember) (server.Config, error) {
 	var etcd *containerSettings
 	var err error
 	args := EtcdArgs(slices.Concat([]string{"serve"}, m.Args))
-	if args[0] == etcdCommand {
+	if args[0] == EtcdCommand {
 		if etcd, err = etcdSettings(m.Env, isMounted); err != nil {
 			return server.Config{}, err
 		}

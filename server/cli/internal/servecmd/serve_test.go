@@ -65,7 +65,7 @@ func TestBackupVariablesWorkWithEtcdsFlagsAndInTheImage(t *testing.T) {
 		words := strings.Fields(line)
 		args, _ := ContainerCommand(words[0], words[1:], env)
 		var etcd *containerSettings
-		if args = EtcdArgs(args); args[0] == etcdCommand {
+		if args = EtcdArgs(args); args[0] == EtcdCommand {
 			etcd = &containerSettings{Env: env}
 		}
 		flags, _, err := parseServe(args[1:], env, etcd)
