@@ -53,22 +53,26 @@ func reason[F any](code, text, wayOut string) F {
 		firstMessage[code] = Reason{Text: text, WayOut: wayOut}
 	}
 	text, wayOut = cmp.Or(text, first.Text), cmp.Or(wayOut, first.WayOut)
-	severity, _ := reasoncode.Severity(code)
-	return function[F](text+wayOut, func(a *arguments) any {
+	return function[F](func(values []reflect.Value) any {
+		a := arguments{values, placeholders(text + wayOut)}
+		severity, _ := reasoncode.Severity(code)
 		return Reason{Code: code, Severity: event.Severity(severity), Text: a.fill(text), WayOut: a.fill(wording.Expand(wayOut))}
 	})
 }
 
 // advice is like [reason], but builds a function that returns an [Advice].
 func advice[F any](text string) F {
-	return function[F](text, func(a *arguments) any { return Advice(a.fill(wording.Expand(text))) })
+	return function[F](func(values []reflect.Value) any {
+		a := arguments{values, placeholders(text)}
+		return Advice(a.fill(wording.Expand(text)))
+	})
 }
 
-// function builds a function of type F that calls body. The arguments are named after the template's placeholders.
-func function[F any](template string, body func(*arguments) any) F {
-	names := placeholders(template)
+// function builds a function of type F that calls body with its arguments. Each start of a program builds hundreds of
+// them, so templates are parsed only in body.
+func function[F any](body func([]reflect.Value) any) F {
 	return reflect.MakeFunc(reflect.TypeFor[F](), func(in []reflect.Value) []reflect.Value {
-		return []reflect.Value{reflect.ValueOf(body(&arguments{values: in, names: names}))}
+		return []reflect.Value{reflect.ValueOf(body(in))}
 	}).Interface().(F)
 }
 

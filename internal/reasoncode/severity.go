@@ -1,6 +1,9 @@
 package reasoncode
 
-import "strings"
+import (
+	"strings"
+	"sync"
+)
 
 // These are the values of event.Severity. Package event documents their meaning.
 const (
@@ -54,14 +57,21 @@ var bySeverity = map[string]string{
 		writes_refused leader_silent member_behind member_needed member_silent not_checked not_connected`,
 }
 
-// Severity returns the severity of a code, and reports whether the code is known. An unknown code is critical.
-func Severity(code string) (severity string, known bool) {
+// byCode returns the severity of each code.
+var byCode = sync.OnceValue(func() map[string]string {
+	m := map[string]string{}
 	for severity, codes := range bySeverity {
-		for listed := range strings.FieldsSeq(codes) {
-			if listed == code {
-				return severity, true
-			}
+		for code := range strings.FieldsSeq(codes) {
+			m[code] = severity
 		}
 	}
-	return Critical, false
+	return m
+})
+
+// Severity returns the severity of a code, and reports whether the code is known. An unknown code is critical.
+func Severity(code string) (severity string, known bool) {
+	if severity, known = byCode()[code]; !known {
+		return Critical, false
+	}
+	return severity, true
 }

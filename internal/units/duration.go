@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -55,7 +56,9 @@ func DurationInWords(d time.Duration) string {
 	return units[i].Times(int64(d / units[i].Length))
 }
 
-var durationPart = regexp.MustCompile(`^([0-9]+\.?[0-9]*|\.[0-9]+) ?(\pL+) ?`)
+var durationPart = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^([0-9]+\.?[0-9]*|\.[0-9]+) ?(\pL+) ?`)
+})
 
 // ParseDuration is like [time.ParseDuration], and also accepts days and weeks, as in 7d and 4w, months of
 // 30 days (mo), years of 365 days (y), and units in words.
@@ -70,7 +73,7 @@ func ParseDuration(text string) (time.Duration, error) {
 	rest, negative := strings.CutPrefix(rest, "-")
 	var total time.Duration
 	for {
-		part := durationPart.FindStringSubmatch(rest)
+		part := durationPart().FindStringSubmatch(rest)
 		if part == nil || FindUnit(part[2]) == nil {
 			return 0, fmt.Errorf("%q is not a duration; write it as in 10s, 15m, 1h30m, 7d or 4w", text)
 		}

@@ -5,15 +5,18 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"unicode/utf8"
 )
 
 // plainWord matches a word that needs no quotes. zsh expands an equals sign at the start of a word.
-var plainWord = regexp.MustCompile(`^([\pL\pN_@%+:,./-]=*)+$`)
+var plainWord = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^([\pL\pN_@%+:,./-]=*)+$`)
+})
 
 // ShellQuote returns s as one word for a shell.
 func ShellQuote(s string) string {
-	if plainWord.MatchString(s) {
+	if plainWord().MatchString(s) {
 		return s
 	}
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"

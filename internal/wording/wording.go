@@ -13,6 +13,7 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/dustin/go-humanize/english"
@@ -40,7 +41,7 @@ func Expand(template string) string { return Program(current.Load()).Expand(temp
 
 // Expand replaces each setting in template, such as {--seeds}, by the flag or Config field that program p has for it.
 // Braces that name no setting stay as they are.
-func (p Program) Expand(template string) string { return replacers[p].Replace(template) }
+func (p Program) Expand(template string) string { return replacers[p]().Replace(template) }
 
 // Sprintf is like [fmt.Sprintf], but first replaces settings such as {--seeds} in format; see [Expand].
 func Sprintf(format string, args ...any) string { return Errorf(format, args...).Error() }
@@ -72,7 +73,10 @@ type Error string
 // Error returns the text, with each setting named as the running program names it.
 func (e Error) Error() string { return Expand(string(e)) }
 
-var replacers = [...]*strings.Replacer{Embedder.replacer(), Serve.replacer(), EtcdFlags.replacer(), Container.replacer()}
+var replacers = [...]func() *strings.Replacer{
+	sync.OnceValue(Embedder.replacer), sync.OnceValue(Serve.replacer),
+	sync.OnceValue(EtcdFlags.replacer), sync.OnceValue(Container.replacer),
+}
 
 func (p Program) replacer() *strings.Replacer {
 	var pairs []string

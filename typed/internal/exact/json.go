@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"sync"
 )
 
 // UnmarshalJSON is like json.Unmarshal, but fails instead of silently dropping data when target's type has changed.
@@ -264,14 +265,16 @@ func (c jsonCheck) findMissing(missing map[string]missingField, t *typeInfo, pat
 	}
 }
 
-var fieldName = regexp.MustCompile(`^[\pL_][\pL\d_-]*$`)
+var fieldName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[\pL_][\pL\d_-]*$`)
+})
 
 // hasData reports whether a value returned by parseJSON is non-empty.
 func (c jsonCheck) hasData(document any) bool {
 	switch v := document.(type) {
 	case map[string]any:
 		for name, value := range v {
-			if c.strictness == Strict || c.strictness == IgnoreEmpty && !fieldName.MatchString(name) || c.hasData(value) {
+			if c.strictness == Strict || c.strictness == IgnoreEmpty && !fieldName().MatchString(name) || c.hasData(value) {
 				return true
 			}
 		}

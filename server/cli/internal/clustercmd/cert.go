@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -56,11 +57,13 @@ type ClientFiles struct {
 }
 
 // unsafeInFileName matches the characters to replace when a user name is turned into a shell-safe file name.
-var unsafeInFileName = regexp.MustCompile(`^[.-]|[^\pL\pN_.@+-]`)
+var unsafeInFileName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[.-]|[^\pL\pN_.@+-]`)
+})
 
 // filesOf returns the paths of a user's certificate, key and CA file in dir.
 func filesOf(user, dir string) ClientFiles {
-	base := filepath.Join(dir, unsafeInFileName.ReplaceAllString(user, "_"))
+	base := filepath.Join(dir, unsafeInFileName().ReplaceAllString(user, "_"))
 	return ClientFiles{User: user, Cert: base + ".crt", Key: base + ".key", CA: base + "-ca.crt"}
 }
 

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/musterhq/muster/server/internal/backup/target"
@@ -166,14 +167,16 @@ func (id CatalogID) NameIn(series string) string {
 	return path.Join(series, catalogFolder, fmt.Sprintf("%016x-%s.json.zst", ^id.Generation, id.Writer))
 }
 
-var catalogName = regexp.MustCompile(`^([0-9a-f]{16})-([0-9a-f]{16})\.json\.zst$`)
+var catalogName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^([0-9a-f]{16})-([0-9a-f]{16})\.json\.zst$`)
+})
 
 // catalogsIn returns the IDs of the backup catalogs in files, newest first. The files must be sorted by name.
 func catalogsIn(series string, files []target.File) (ids []CatalogID) {
 	prefix := path.Join(series, catalogFolder) + "/"
 	for _, f := range files {
 		if base, ok := strings.CutPrefix(f.Name, prefix); ok {
-			if fields := catalogName.FindStringSubmatch(base); fields != nil {
+			if fields := catalogName().FindStringSubmatch(base); fields != nil {
 				inverted, _ := strconv.ParseUint(fields[1], 16, 64) // can't fail: it has 16 digits
 				ids = append(ids, CatalogID{^inverted, fields[2]})
 			}

@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/musterhq/muster/server/internal/backup/target"
@@ -24,16 +25,18 @@ import (
 type Lineage []*Series
 
 // generatedName matches the result of [SeriesName]. The group is derived from the name of the cluster.
-var generatedName = regexp.MustCompile(`^(.+)-[0-9a-f]{32}-[0-9a-f]{8}$`)
+var generatedName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(.+)-[0-9a-f]{32}-[0-9a-f]{8}$`)
+})
 
 // FindLineage returns the series of the cluster with the given name. A series without an origin counts, unless the name
 // of its folder shows that it is another cluster's, or it has no backups.
 func FindLineage(ctx context.Context, t target.Target, cluster string) (Lineage, error) {
 	all, err := findSeries(ctx, t, func(folder string) bool {
-		m := generatedName.FindStringSubmatch(folder)
+		m := generatedName().FindStringSubmatch(folder)
 		return m == nil || m[1] == folderPrefix(cluster)
 	}, func(folder string, err error) bool { // such as the recycle bin of a file server
-		return folder != "" && !generatedName.MatchString(folder) && errors.Is(err, fs.ErrPermission)
+		return folder != "" && !generatedName().MatchString(folder) && errors.Is(err, fs.ErrPermission)
 	})
 	return slices.DeleteFunc(all, func(s *Series) bool {
 		return s.Origin == nil && s.isEmpty() || s.Origin != nil && s.Origin.Cluster != cluster

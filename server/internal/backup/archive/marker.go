@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/musterhq/muster/server/internal/backup/target"
 )
@@ -19,7 +20,9 @@ const markerName = "muster-backup.txt"
 const markerText = "format: %d\nid: %s\n" +
 	"This folder holds the backups of a muster cluster. `muster restore --from` reads them.\n"
 
-var markerFields = regexp.MustCompile(`^format: ([1-9][0-9]{0,8})\r?\n(?:id: ([0-9a-f]{32})\r?\n)?`)
+var markerFields = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^format: ([1-9][0-9]{0,8})\r?\n(?:id: ([0-9a-f]{32})\r?\n)?`)
+})
 
 // Mark makes sure that the folder of a backup series has its marker file, which identifies the folder by a random ID,
 // and returns that ID. If two members get different IDs, the same path leads them to different storage, such as their
@@ -53,7 +56,7 @@ func readMarker(ctx context.Context, t target.Target, series string) (id string,
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
-	fields := markerFields.FindSubmatch(text)
+	fields := markerFields().FindSubmatch(text)
 	if err != nil || fields == nil {
 		return "", err
 	}

@@ -14,6 +14,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	clusterapi "github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/server/internal/backup/target"
@@ -29,7 +30,9 @@ const (
 	maxSafeguardsBytes = 16 << 20
 )
 
-var safeguardsName = regexp.MustCompile(`^[0-9]{20}-[0-9a-f]{16}\.json$`)
+var safeguardsName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[0-9]{20}-[0-9a-f]{16}\.json$`)
+})
 
 // safeguardsFile is the content of a file with safeguards.
 type safeguardsFile struct {
@@ -57,7 +60,7 @@ func safeguardsSuffix(content []byte) string {
 func listSafeguards(ctx context.Context, t target.Target, series string) (names []string, err error) {
 	page, err := t.ReadDir(ctx, path.Join(series, safeguardsFolder), "", 0)
 	for _, f := range page.Files {
-		if safeguardsName.MatchString(path.Base(f.Name)) {
+		if safeguardsName().MatchString(path.Base(f.Name)) {
 			names = append(names, f.Name)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"unicode"
 	"unicode/utf8"
 )
@@ -62,7 +63,9 @@ var (
 	// schemePattern matches a URL scheme, and the typos s3// and s3;//. A single letter is a Windows drive, not a
 	// scheme.
 	schemePattern = regexp.MustCompile(`^([A-Za-z][A-Za-z0-9+.-]+):|^([sS]3);?//`)
-	bucketPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{1,61}[A-Za-z0-9]$`)
+	bucketPattern = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{1,61}[A-Za-z0-9]$`)
+	})
 	regionPattern = regexp.MustCompile(`^[A-Za-z0-9._-]*$`)
 )
 
@@ -195,7 +198,7 @@ func (c Config) bucketAndPrefix() (bucket, prefix string, err error) {
 			"the endpoint and the region are settings of their own; for credentials, " + useEnvironment)
 	case strings.Contains(bucket, ":"):
 		return "", "", errors.New("s3:// is followed by the bucket; give the address of the server as the S3 endpoint")
-	case !bucketPattern.MatchString(bucket) || strings.Contains(bucket, ".."):
+	case !bucketPattern().MatchString(bucket) || strings.Contains(bucket, ".."):
 		return "", "", errors.New("s3:// must be followed by the name of a bucket: 3 to 63 letters, digits, dots and hyphens")
 	case len(prefix) > maxPrefix:
 		return "", "", fmt.Errorf("the prefix of the target is longer than %d bytes", maxPrefix)

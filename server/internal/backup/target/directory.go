@@ -14,6 +14,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"sync"
 	"syscall"
 	"time"
 
@@ -23,11 +24,13 @@ import (
 // ErrNoDirectory means that the directory of a target doesn't exist.
 var ErrNoDirectory = errors.New("the directory does not exist: create it, or mount its disk")
 
-var temporaryPattern = regexp.MustCompile(`^\.muster-[A-Z2-7]{26,}\.tmp$`)
+var temporaryPattern = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^\.muster-[A-Z2-7]{26,}\.tmp$`)
+})
 
 func temporaryName() string { return ".muster-" + rand.Text() + ".tmp" }
 
-func isTemporary(base string) bool { return temporaryPattern.MatchString(base) }
+func isTemporary(base string) bool { return temporaryPattern().MatchString(base) }
 
 // directory is a backup target in a directory.
 type directory struct {

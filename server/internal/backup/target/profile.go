@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"sync"
 
 	"github.com/aws/aws-sdk-go-v2/config"
 )
@@ -16,7 +17,9 @@ type profileFiles [2]struct{ path, text string }
 var unreadablePattern = regexp.MustCompile(`\x{feff}|\x00|\r[^\r\n]`)
 
 // nestedPattern matches a profile with an indented endpoint_url. The SDK ignores that, and would send the backups to AWS.
-var nestedPattern = regexp.MustCompile(`(?m)^\[(?:profile +)?(\S+?)\].*(?:\n(?:[^\[\n].*)?)*?\ns3 *=\s*?(?:\n[ \t].*)*?\n[ \t]+endpoint_url`)
+var nestedPattern = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?m)^\[(?:profile +)?(\S+?)\].*(?:\n(?:[^\[\n].*)?)*?\ns3 *=\s*?(?:\n[ \t].*)*?\n[ \t]+endpoint_url`)
+})
 
 // readProfileFiles reads the files that the SDK will read.
 func readProfileFiles() (files profileFiles, _ error) {
@@ -27,7 +30,7 @@ func readProfileFiles() (files profileFiles, _ error) {
 		if files[i].text = string(data); unreadablePattern.Match(data) {
 			return files, fmt.Errorf("%s has a byte order mark, is in UTF-16, or ends lines with CR alone: save it as plain UTF-8", f.path)
 		}
-		for _, m := range nestedPattern.FindAllStringSubmatch(files[i].text, -1) {
+		for _, m := range nestedPattern().FindAllStringSubmatch(files[i].text, -1) {
 			if m[1] == profileName() {
 				return files, fmt.Errorf("%s: move the endpoint_url below \"s3 =\" up into the profile %s", f.path, m[1])
 			}
@@ -37,11 +40,13 @@ func readProfileFiles() (files profileFiles, _ error) {
 }
 
 // stylePattern matches a section that has an addressing_style. Its groups are the name of the profile and the style.
-var stylePattern = regexp.MustCompile(`(?m)^\[(?:profile +)?(.+?)\].*(?:\n(?:[^\[\n].*)?)*?\n[ \t]+addressing_style *= *(path|virtual)`)
+var stylePattern = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?m)^\[(?:profile +)?(.+?)\].*(?:\n(?:[^\[\n].*)?)*?\n[ \t]+addressing_style *= *(path|virtual)`)
+})
 
 // pathStyle returns the addressing_style of the selected profile, which the SDK doesn't report.
 func (files profileFiles) pathStyle() (style PathStyle) {
-	for _, m := range stylePattern.FindAllStringSubmatch(files[0].text+"\n"+files[1].text, -1) {
+	for _, m := range stylePattern().FindAllStringSubmatch(files[0].text+"\n"+files[1].text, -1) {
 		if m[1] == profileName() {
 			style = PathStyleOf(m[2] == "path")
 		}

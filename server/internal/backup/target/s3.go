@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -71,8 +72,10 @@ func openBucket(ctx context.Context, c Config, opt Options) (Target, error) {
 }
 
 // awsHostPattern matches the host names of AWS's S3. Its groups are the kind of endpoint, ".dualstack", and the region.
-var awsHostPattern = regexp.MustCompile(`^(s3|s3-fips|s3-accelerate|s3-external-1|(?:bucket|accesspoint)\.vpce-[^.]+\.s3)` +
-	`(\.dualstack)?(?:[.-]([a-z]+(?:-[a-z]+)+-\d+))?(?:\.vpce)?\.amazonaws\.(?:com|com\.cn|eu)$`)
+var awsHostPattern = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(s3|s3-fips|s3-accelerate|s3-external-1|(?:bucket|accesspoint)\.vpce-[^.]+\.s3)` +
+		`(\.dualstack)?(?:[.-]([a-z]+(?:-[a-z]+)+-\d+))?(?:\.vpce)?\.amazonaws\.(?:com|com\.cn|eu)$`)
+})
 
 // configure sets b up from c, with defaults from the environment and the AWS profile. It sends no request.
 func (b *bucket) configure(ctx context.Context, c Config, allowed *Allowlist) error {
@@ -142,7 +145,7 @@ func (b *bucket) setAddress(style PathStyle) (region string) {
 		u.Host = strings.TrimSuffix(u.Host, ":"+u.Port()) // a proxy would drop it from the signed header
 	}
 	b.options.BaseEndpoint = new(u.String())
-	m := awsHostPattern.FindStringSubmatch(host)
+	m := awsHostPattern().FindStringSubmatch(host)
 	known := m != nil || host == "storage.googleapis.com" || strings.HasSuffix(host, "aliyuncs.com")
 	b.options.UsePathStyle = style == BucketInPath || style != BucketInHost && !known
 	if m == nil {

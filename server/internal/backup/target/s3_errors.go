@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"regexp"
 	"strings"
+	"sync"
 	"unicode"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -46,7 +47,9 @@ func (e reworded) Error() string { return e.text }
 func (e reworded) Unwrap() error { return e.err }
 
 // lockedPattern matches the errors with which S3 servers refuse to change a locked object. There is no standard code.
-var lockedPattern = regexp.MustCompile(`(?i)object.?lock|\bWORM\b|retention|immutable|legal.?hold|UnderActiveHold`)
+var lockedPattern = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?i)object.?lock|\bWORM\b|retention|immutable|legal.?hold|UnderActiveHold`)
+})
 
 // isRefusal reports whether a response says that a permission is missing, or that an object is locked.
 func isRefusal(r responseError) bool {
@@ -55,7 +58,7 @@ func isRefusal(r responseError) bool {
 		return true
 	}
 	return r.status/100 == 4 && (strings.HasPrefix(r.Code, "KMS.") && r.Code != "KMS.ThrottlingException" ||
-		lockedPattern.MatchString(r.Code+" "+r.Message))
+		lockedPattern().MatchString(r.Code+" "+r.Message))
 }
 
 func isThrottled(r responseError) bool {

@@ -3,18 +3,21 @@ package audit
 import (
 	"regexp"
 	"strings"
+	"sync"
 )
 
 // redacted replaces a secret in an audit record.
 const redacted = "REDACTED"
 
 // secretPattern matches secrets with a recognizable format, even if they are truncated.
-var secretPattern = regexp.MustCompile(strings.Join([]string{
-	`(?i:muster1-[a-z0-9]{20,}|[a-z2-7]{65,})`, // a cluster token, or the part after its prefix
-	`(?i:AGE-SECRET-KEY-[a-z0-9-]+)`,           // the private key for backups
-	`eyJ[\w-]{8,}\.eyJ[\w.-]*`,                 // a signed login token
-	`[A-Z2-7]{26}\.\d+`,                        // a simple login token
-}, "|"))
+var secretPattern = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(strings.Join([]string{
+		`(?i:muster1-[a-z0-9]{20,}|[a-z2-7]{65,})`, // a cluster token, or the part after its prefix
+		`(?i:AGE-SECRET-KEY-[a-z0-9-]+)`,           // the private key for backups
+		`eyJ[\w-]{8,}\.eyJ[\w.-]*`,                 // a signed login token
+		`[A-Z2-7]{26}\.\d+`,                        // a simple login token
+	}, "|"))
+})
 
 // minSecretBytes is the minimum length of a string that can reveal a secret matched by secretPattern.
 const minSecretBytes = 28
@@ -27,7 +30,7 @@ func (r *recordBuilder) redact(s string) string {
 	if len(s) < minSecretBytes {
 		return s
 	}
-	return secretPattern.ReplaceAllLiteralString(s, redacted)
+	return secretPattern().ReplaceAllLiteralString(s, redacted)
 }
 
 // withoutCredentials strips the user info and the query, which may hold a password, from a URL. It also accepts

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"regexp"
 	"slices"
+	"sync"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
@@ -18,11 +19,13 @@ import (
 // stay small because it is replicated after each upload.
 const maxHolds = 64
 
-var holdName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9._-]{0,62}$`)
+var holdName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[A-Za-z][A-Za-z0-9._-]{0,62}$`)
+})
 
 // CheckHoldName returns an error unless name is valid for a named restore point (a hold).
 func CheckHoldName(name string) error {
-	if !holdName.MatchString(name) {
+	if !holdName().MatchString(name) {
 		return fmt.Errorf("%q is not a valid name for a hold: want a letter, and up to 62 letters, digits, '.', '_' or '-'", name)
 	}
 	if slices.Contains([]string{"now", "today", "yesterday", "newest", "latest"}, name) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -114,7 +115,9 @@ func (m *measurement) isDueAfter(last measurement) bool {
 }
 
 // firstWord matches the common start of keys that are not grouped by slashes, such as "job-" in "job-17".
-var firstWord = regexp.MustCompile(`^/?\pL+[-_:.]?`)
+var firstWord = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^/?\pL+[-_:.]?`)
+})
 
 // scan measures the store, and searches for the longest key prefix that holds more than half of the data.
 func (m *measurement) scan(ctx context.Context, store *kv.Store) (err error) {
@@ -125,7 +128,7 @@ func (m *measurement) scan(ctx context.Context, store *kv.Store) (err error) {
 	for depth := 0; depth < maxDepth && len(m.usage.Children) > 0; depth++ {
 		child := m.usage.Children[0]
 		if !child.IsPrefix || size(child.Usage) <= size(m.store)/2 {
-			child.Name = firstWord.Find(child.Name)
+			child.Name = firstWord().Find(child.Name)
 		}
 		if len(child.Name) <= len(m.prefix) {
 			break
