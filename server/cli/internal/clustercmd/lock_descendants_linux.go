@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"errors"
 	"os"
 	"slices"
 	"syscall"
@@ -26,6 +27,10 @@ func prepareGuard(attr *syscall.SysProcAttr) {
 
 // descendants returns this process's running descendants, except for the spared processes and their descendants.
 func descendants(spared []int) (running []procfs.ProcStat) {
+	// The search reads a file of each process on the machine, so first check whether there is a child at all.
+	if errors.Is(unix.Waitid(unix.P_ALL, 0, nil, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT|unix.WALL, nil), unix.ECHILD) {
+		return nil
+	}
 	all, _ := procfs.AllProcs() // /proc is mounted, because the guard was started through it
 	children := map[int][]procfs.ProcStat{}
 	for _, p := range all {
