@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -248,15 +249,17 @@ func TestMoveLeader(t *testing.T) {
 }
 
 func TestNodeThatIsNoMemberYetExplainsItself(t *testing.T) {
-	r := newRig(t)
-	waiting(r.node)
-	r.node.status = cluster.Status{}
-	st, err := pb.NewMaintenanceClient(r.conn(t)).Status(testContext(t), &pb.StatusRequest{})
-	if err != nil || len(st.Errors) != 2 || st.Errors[1] != "waiting for seed c" {
-		t.Errorf("%v, %v", st, err)
-	}
-	_, err = pb.NewClusterClient(r.conn(t)).MemberList(testContext(t), &pb.MemberListRequest{})
-	if status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "waiting for seed c") {
-		t.Errorf("member list: %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		waiting(r.node)
+		r.node.status = cluster.Status{}
+		st, err := pb.NewMaintenanceClient(r.conn(t)).Status(testContext(t), &pb.StatusRequest{})
+		if err != nil || len(st.Errors) != 2 || st.Errors[1] != "waiting for seed c" {
+			t.Errorf("%v, %v", st, err)
+		}
+		_, err = pb.NewClusterClient(r.conn(t)).MemberList(testContext(t), &pb.MemberListRequest{})
+		if status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "waiting for seed c") {
+			t.Errorf("member list: %v", err)
+		}
+	})
 }
