@@ -396,11 +396,19 @@ func (b *backlog) distance() (d time.Duration) {
 // loop, before the applier gets the entries.
 func (b *backlog) countCommitted(entries []*raftpb.Entry) {
 	var commands, bytes int
+	var origin cluster.NodeID
+	var cost time.Duration // of the latest commands, which are all from origin
 	for _, e := range entries {
 		_ = member.EachCommand(e, func(id wire.RequestID, cmd []byte) { // the applier reports a corrupt entry
 			commands, bytes = commands+1, bytes+len(cmd)
-			b.committed[id.Origin] += fair.CostOf(1, len(cmd))
+			if id.Origin != origin && cost > 0 {
+				b.committed[origin], cost = b.committed[origin]+cost, 0
+			}
+			origin, cost = id.Origin, cost+fair.CostOf(1, len(cmd))
 		})
+	}
+	if cost > 0 {
+		b.committed[origin] += cost
 	}
 	b.queued.Add(int64(commands))
 	b.queuedIndex.Store(entries[len(entries)-1].GetIndex())

@@ -107,6 +107,9 @@ func (p *preview) addEntries(first uint64, entries []*raftpb.Entry) {
 			}
 			continue
 		}
+		if p.machine == nil && len(p.commits) == 0 {
+			continue
+		}
 		_ = wire.ReadCommands(data, func(id wire.RequestID, cmd []byte) { // the applier reports a corrupt entry
 			if c := p.commits[id.Seq]; c != nil && id.Origin == p.live.Self {
 				c.index = index

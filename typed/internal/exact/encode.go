@@ -63,6 +63,9 @@ func MarshalCommand(value any) ([]byte, error) {
 		e.outer = map[span]bool{}
 	}
 	err := e.value(t, v)
+	if len(e.buf) > len(buffer) { // e.buf is no longer the pooled buffer
+		return e.buf, err
+	}
 	return bytes.Clone(e.buf), err
 }
 
