@@ -192,7 +192,7 @@ func runCell(ctx context.Context, spec string, out io.Writer) error {
 // measure measures every system in every round. Every other round reverses the order of the
 // systems, so that a gradual change in the machine's speed favours no system.
 func (s settings) measure(ctx context.Context, name string, suite suite, dir string) *measure.Report {
-	report := &measure.Report{Title: suite.title, Unit: "commands", Systems: suite.systems, Subject: "muster"}
+	report := &measure.Report{Title: suite.title, Size: suite.size, Unit: "commands", Systems: suite.systems, Subject: "muster"}
 	if s.systems != nil {
 		report.Systems = s.systems
 	}

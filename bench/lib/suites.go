@@ -19,6 +19,7 @@ import (
 // suite is a set of measurements that are reported in one table.
 type suite struct {
 	title   string
+	size    string     // of a command, if suites differ only in that
 	systems []string   // measured unless -systems is set
 	cells   []cellSpec // measured for each system
 	write   func(*measure.Report, io.Writer) error
@@ -49,6 +50,7 @@ func (s settings) batchesSuite(bytes int) suite {
 	return suite{
 		title: fmt.Sprintf("batches: calls with %d commands of %d bytes, a snapshot every %d commands, %v after %v of warm-up",
 			perCall, bytes, opt.SnapshotEvery, s.duration, s.warmUp),
+		size:    fmt.Sprintf("%d bytes", bytes),
 		systems: []string{"hashicorp-tuned", "dragonboat-pebble", "dragonboat-tan", "muster", "typed"},
 		cells:   []cellSpec{{options: opt, Proposers: 1, PerCall: perCall, WarmUp: s.warmUp, Duration: s.duration}},
 		write:   writeRates,
@@ -64,7 +66,7 @@ func writeRates(r *measure.Report, w io.Writer) error {
 
 // measureThroughput runs a closed loop, and counts allocations and snapshots.
 func (s cellSpec) measureThroughput(ctx context.Context, c cluster, propose measure.Do) (measure.Window, error) {
-	var mallocs []uint64 // at the start and at the end of the window
+	var mallocs, applied []uint64 // at the start and at the end of the window
 	var saved [][]int
 	// Use one deadline for all commands. A separate timer for each command would take a quarter of the CPU time at high
 	// rates.
@@ -74,14 +76,17 @@ func (s cellSpec) measureThroughput(ctx context.Context, c cluster, propose meas
 	w, err := measure.Run(ctx, plan, propose, func() (measure.Usage, error) {
 		var stats runtime.MemStats
 		runtime.ReadMemStats(&stats)
-		mallocs, saved = append(mallocs, stats.Mallocs), append(saved, c.Saved())
+		mallocs, applied, saved = append(mallocs, stats.Mallocs), append(applied, c.Applied()), append(saved, c.Saved())
 		return measure.Self()
 	})
 	if err != nil {
 		return w, err
 	}
-	if n := float64(s.PerCall); n > 0 { // count commands, not calls
-		w.Ops, w.PerSecond, w.CPUPerOp, w.OwnCPU = w.Ops*s.PerCall, w.PerSecond*n, w.CPUPerOp/n, w.OwnCPU/n
+	if s.PerCall > 0 && w.Ops > 0 {
+		// Count the applied commands. Only a few calls end within the window, so their number is too coarse.
+		commands := int(applied[1] - applied[0])
+		n := float64(commands) / float64(w.Ops)
+		w.Ops, w.PerSecond, w.CPUPerOp, w.OwnCPU = commands, w.PerSecond*n, w.CPUPerOp/n, w.OwnCPU/n
 	}
 	w.Allocs = float64(mallocs[1]-mallocs[0]) / float64(max(w.Ops, 1))
 	for i := range members {
