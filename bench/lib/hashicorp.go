@@ -158,14 +158,17 @@ func (c *hashicorpCluster) Propose(ctx context.Context, command []byte) error {
 	return c.await(ctx, c.leader.Load().Apply(command, timeout))
 }
 
-// ProposeAll implements cluster. Apply blocks while the leader's queue is full.
+// hashicorpInFlight limits the commands in flight, so that the leader sends entries from its cache, not from its disk.
+const hashicorpInFlight = 2048
+
+// ProposeAll implements cluster.
 func (c *hashicorpCluster) ProposeAll(ctx context.Context, commands [][]byte) error {
-	leader, futures := c.leader.Load(), make([]raft.ApplyFuture, len(commands))
-	for i, command := range commands {
-		futures[i] = leader.Apply(command, 0)
-	}
-	for _, f := range futures {
-		if err := c.await(ctx, f); err != nil {
+	leader, futures := c.leader.Load(), make([]raft.ApplyFuture, 0, len(commands))
+	for i := range commands {
+		for len(futures) < min(len(commands), i+hashicorpInFlight) {
+			futures = append(futures, leader.Apply(commands[len(futures)], 0))
+		}
+		if err := c.await(ctx, futures[i]); err != nil {
 			return err
 		}
 	}
