@@ -43,10 +43,11 @@ measure-requests = ./etcd -only reads,watch,lease -load 'linearizable reads of o
 measure-costs = ./etcd -only costs -sizes 200000 \
 	-load '100 puts|in pages|store: count|store: keys|random gets|Kubernetes|1 MB|unlock' $(BENCH)
 measure-limits = ./etcd -only memory,lists,failover -load 'all keys|concurrent lists|kill -9' $(BENCH)
-measure-library = ./lib
+measure-library = ./lib -only throughput,snapshots
+measure-batches = ./lib -only batches,large-batches
 measure-soak = ./etcd -soak 1h -nodes 20 -data-dir $(BIN) $(BENCH)
 # The first three are the likeliest to fail: they need a large disk, and the programs of .ci/install.
-RESULTS = large snapshots controlplane rates delays idle fill expiry floods puts requests costs limits library soak
+RESULTS = large snapshots controlplane rates delays idle fill expiry floods puts requests costs limits library batches soak
 # New results wait here until all are complete, so that all runs see an unchanged tree.
 MEASURED = $(BIN)/bench-results/$(shell git rev-parse --short=8 HEAD)
 

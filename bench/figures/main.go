@@ -49,7 +49,7 @@ func main() {
 type results struct {
 	puts, requests, costs, limits, library                 []*measure.Report
 	rates, delays, idle, fill, expiry, large, controlPlane []*measure.Report
-	floods, snapshots                                      []*measure.Report
+	floods, snapshots, batches                             []*measure.Report
 }
 
 // generate returns the content of each generated file, by name.
@@ -85,6 +85,7 @@ func readResults() (results, error) {
 		"requests": &r.requests, "costs": &r.costs, "limits": &r.limits, "library": &r.library,
 		"rates": &r.rates, "delays": &r.delays, "idle": &r.idle, "fill": &r.fill, "expiry": &r.expiry,
 		"controlplane": &r.controlPlane, "floods": &r.floods, "snapshots": &r.snapshots, "puts": &r.puts,
+		"batches": &r.batches,
 	} {
 		text, err := os.ReadFile("results/" + name + ".json")
 		if err != nil {
@@ -100,7 +101,9 @@ func readResults() (results, error) {
 			if len(report.Failed) > 0 {
 				return r, fmt.Errorf("%s: measurements have failed: %v", name, report.Failed)
 			}
-			origins[report.About.Commit+" on "+report.About.CPU] = name
+			if name != "batches" { // its table names its own commit
+				origins[report.About.Commit+" on "+report.About.CPU] = name
+			}
 		}
 	}
 	if len(origins) != 1 {

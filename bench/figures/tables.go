@@ -25,6 +25,7 @@ func (r results) tables() map[string]string {
 		"failover":   costTable("median, in ms", compare(r.limits, "pause", medianLatency)),
 		"lists":      listTable(r.limits),
 		"throughput": throughputTable(r.library[0]),
+		"batches":    batchTable(r.batches),
 		"snapshots":  snapshotTable(r.library[1]),
 	}
 	maps.Copy(tables, r.columnTables())
@@ -69,18 +70,36 @@ func listTable(reports []*measure.Report) string {
 
 // throughputTable returns a table of each library's median throughput, with muster's ratio to the fastest other library.
 func throughputTable(r *measure.Report) string {
-	lines := [][]string{{"commands per second, by proposers"}}
+	heads := []string{"commands per second, by proposers"}
+	var columns []*measure.Report
 	for _, clients := range r.Clients() {
-		lines[0] = append(lines[0], strconv.Itoa(clients))
+		column := *r
+		column.Samples = slices.DeleteFunc(slices.Clone(r.Samples), func(s measure.Sample) bool { return s.Clients != clients })
+		heads, columns = append(heads, strconv.Itoa(clients)), append(columns, &column)
 	}
-	for _, system := range r.Systems {
+	return rateTable(heads, columns)
+}
+
+// batchTable is like throughputTable for the suites batches and large-batches, and names their commit.
+func batchTable(reports []*measure.Report) string {
+	heads := []string{"commands per second, by their size"}
+	for _, r := range reports {
+		heads = append(heads, r.Size)
+	}
+	about := reports[0].About
+	return rateTable(heads, reports) + fmt.Sprintf("\nThese figures are from commit %s, on %d cores of an\n%s. A sync takes %v.\n",
+		about.Commit, about.CPUs, about.CPU, about.Sync.Round(10*time.Microsecond))
+}
+
+// rateTable returns a table with a row for each system, and a column for each report.
+func rateTable(heads []string, columns []*measure.Report) string {
+	lines := [][]string{heads}
+	for _, system := range columns[0].Systems {
 		line := []string{"`" + system + "`"}
-		for _, clients := range r.Clients() {
-			otherClients := func(s measure.Sample) bool { return s.Clients != clients }
-			column := measure.Report{Samples: slices.DeleteFunc(slices.Clone(r.Samples), otherClients)}
-			rate, fastest := column.Median(system, perSecond), 0.0
+		for _, r := range columns {
+			rate, fastest := r.Median(system, perSecond), 0.0
 			for _, peer := range r.Peers {
-				fastest = max(fastest, column.Median(peer, perSecond))
+				fastest = max(fastest, r.Median(peer, perSecond))
 			}
 			cell := measure.Number(rate)
 			if !slices.Contains(r.Peers, system) {
