@@ -49,7 +49,7 @@ func (s settings) controlPlane() suite {
 			run:     runControlPlane,
 		}},
 		write: measure.WriteColumns(measure.Rollouts, measure.Writes, measure.PerSecond, measure.P50, measure.P99,
-			measure.Failed, measure.CPUSeconds, measure.Memory, measure.MemberDisk, measure.Device, measure.WriteBytes),
+			measure.Failed, measure.CPUSeconds, measure.Memory, measure.Anonymous, measure.MemberDisk, measure.Device, measure.WriteBytes),
 	}
 }
 

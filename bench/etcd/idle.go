@@ -24,7 +24,7 @@ func (s settings) idle() suite {
 	return suite{
 		name:  "idle",
 		about: fmt.Sprintf("3 member processes, medians of %d rounds of %v after %v", s.rounds, s.duration, s.warmUp),
-		write: measure.WriteColumns(measure.CPUShare, measure.Memory, measure.Device, measure.WriteBytes),
+		write: measure.WriteColumns(measure.CPUShare, measure.Memory, measure.Anonymous, measure.Device, measure.WriteBytes),
 		loads: []load{scenario("idle", "", s.warmUp+s.duration, run)},
 	}
 }

@@ -148,6 +148,7 @@ func (s *servers) usage() (measure.Usage, error) {
 		}
 		sum.CPU += u.CPU
 		sum.RSS += u.RSS
+		sum.Anonymous += u.Anonymous
 		sum.PeakRSS += u.PeakRSS
 	}
 	return sum, nil

@@ -16,7 +16,7 @@ import (
 var updated = objects{prefix: "/registry/pods/", keys: 20_000, valueBytes: 4 << 10}
 
 var writeRates = measure.WriteColumns(measure.P50, measure.P99, measure.P999, measure.Failed, measure.CPUPerOp,
-	measure.CPUShare, measure.Memory, measure.Device, measure.WriteBytes)
+	measure.CPUShare, measure.Memory, measure.Anonymous, measure.Device, measure.WriteBytes)
 
 // fixedRates returns the suite that measures updates at rates far below saturation, which is how most clusters run.
 func (s settings) fixedRates() suite {

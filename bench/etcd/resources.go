@@ -16,8 +16,8 @@ func (r *rig) record(ctx context.Context, srv *servers, sample *measure.Sample, 
 		srv.actualDelays() // discards those of the preparation
 		meanRSS := measure.SampleRSS(srv.usage)
 		sample.Window, err = srv.withResources(f)
-		rss, rssErr := meanRSS()
-		sample.RSS, sample.Note = rss, srv.actualDelays()
+		mean, rssErr := meanRSS()
+		sample.RSS, sample.Anonymous, sample.Note = mean.RSS, mean.Anonymous, srv.actualDelays()
 		return cmp.Or(err, rssErr)
 	})
 }
@@ -78,6 +78,7 @@ func (s *servers) withResources(f func() (measure.Window, error)) (w measure.Win
 		cpu += c.CPU - before[pid].CPU
 		w.WriteBytes += c.dirtied - before[pid].dirtied
 		w.RSS += c.RSS
+		w.Anonymous += c.Anonymous
 		w.MemberPeak = max(w.MemberPeak, c.PeakRSS)
 	}
 	for _, m := range s.Members {

@@ -28,6 +28,7 @@ var (
 	CPUShare   = Column{"CPU %", "%.2f", func(w Window) float64 { return 100 * w.CPUSeconds / w.Seconds }}
 	Stored     = Column{"values MB", "%.0f", func(w Window) float64 { return float64(w.StoredBytes) / 1e6 }}
 	Memory     = mebibytes("RSS", func(w Window) int64 { return w.RSS })
+	Anonymous  = mebibytes("anonymous", func(w Window) int64 { return w.Anonymous })
 	Device     = mebibytes("device", func(w Window) int64 { return w.DeviceBytes })
 	WriteBytes = mebibytes("write_bytes", func(w Window) int64 { return w.WriteBytes })
 )

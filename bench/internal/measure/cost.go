@@ -117,25 +117,26 @@ func WaitIdle(ctx context.Context, quiet time.Duration, usage func() (Usage, err
 
 // SampleRSS reads the servers' resident memory once a second, until mean is called. mean takes a last reading, and
 // returns the mean of all. A single reading would depend on the time of the last garbage collection or flush.
-func SampleRSS(usage func() (Usage, error)) (mean func() (int64, error)) {
+func SampleRSS(usage func() (Usage, error)) (mean func() (Usage, error)) {
 	var (
-		sum, readings int64
-		g             errgroup.Group
+		sum      Usage
+		readings int64
+		g        errgroup.Group
 	)
 	ctx, stop := context.WithCancel(context.Background())
 	g.Go(func() error {
 		for {
 			stopped := wait.Sleep(ctx, time.Second) != nil
 			u, err := usage()
-			sum, readings = sum+u.RSS, readings+1
+			sum.RSS, sum.Anonymous, readings = sum.RSS+u.RSS, sum.Anonymous+u.Anonymous, readings+1
 			if stopped || err != nil {
 				return err
 			}
 		}
 	})
-	return func() (int64, error) {
+	return func() (Usage, error) {
 		stop()
 		err := g.Wait()
-		return sum / readings, err
+		return Usage{RSS: sum.RSS / readings, Anonymous: sum.Anonymous / readings}, err
 	}
 }

@@ -112,8 +112,8 @@ func TestSampledMemoryIsTheMeanOverTime(t *testing.T) {
 			return Usage{RSS: 1000}, nil
 		})
 		time.Sleep(9500 * time.Millisecond)
-		if got, err := mean(); got != 910 || err != nil {
-			t.Errorf("got %d, %v; want 910", got, err)
+		if got, err := mean(); got.RSS != 910 || err != nil {
+			t.Errorf("got %d, %v; want 910", got.RSS, err)
 		}
 	})
 }

@@ -24,6 +24,7 @@ type Plan struct {
 type Usage struct {
 	CPU       time.Duration // user and system time since they started
 	RSS       int64         // resident bytes, now
+	Anonymous int64         // the part of RSS that no file backs; the rest is mostly pages of the program
 	PeakRSS   int64         // the highest RSS since they started, or since ResetPeak
 	Processes int           // how many were added up; 0 means one
 }

@@ -33,7 +33,7 @@ func Process(pid int) (Usage, error) {
 
 // parseStatus reads the resident memory and its peak from the text of proc_pid_status(5).
 func parseStatus(status string) (u Usage, err error) {
-	for name, bytes := range map[string]*int64{"VmRSS": &u.RSS, "VmHWM": &u.PeakRSS} {
+	for name, bytes := range map[string]*int64{"VmRSS": &u.RSS, "RssAnon": &u.Anonymous, "VmHWM": &u.PeakRSS} {
 		_, kib, _ := strings.Cut(status, "\n"+name+":")
 		if _, err := fmt.Sscan(kib, bytes); err != nil {
 			return Usage{}, fmt.Errorf("field %s: %w", name, err)

@@ -8,9 +8,9 @@ import (
 )
 
 func TestParseStatus(t *testing.T) {
-	status := "Name:\tVmRSS: 1\nVmHWM:\t    3000 kB\nVmRSS:\t    1000 kB\nThreads:\t4\n"
-	if u, err := parseStatus(status); err != nil || u.RSS != 1000<<10 || u.PeakRSS != 3000<<10 {
-		t.Errorf("got %+v, %v; want 1000 KiB with a peak of 3000 KiB", u, err)
+	status := "Name:\tVmRSS: 1\nVmHWM:\t    3000 kB\nVmRSS:\t    1000 kB\nRssAnon:\t     400 kB\nThreads:\t4\n"
+	if u, err := parseStatus(status); err != nil || u.RSS != 1000<<10 || u.Anonymous != 400<<10 || u.PeakRSS != 3000<<10 {
+		t.Errorf("got %+v, %v; want 1000 KiB, 400 of them anonymous, with a peak of 3000 KiB", u, err)
 	}
 	for _, bad := range []string{"", "Name:\tzombie\nThreads:\t1\n", strings.Replace(status, "3000", "x", 1)} {
 		if _, err := parseStatus(bad); err == nil {

@@ -13,12 +13,13 @@ type Window struct {
 	P99        float64 `json:"p99_ms"`
 	P999       float64 `json:"p999_ms"`
 	Max        float64 `json:"max_ms"`
-	CPUPerOp   float64 `json:"cpu_us_per_op"`            // of the serving processes, all together
-	OwnCPU     float64 `json:"own_cpu_us_per_op"`        // of the process that made the load
-	RSS        int64   `json:"rss_bytes"`                // of the serving processes, all together: at the end, or from SampleRSS
-	PeakRSS    int64   `json:"peak_rss_bytes,omitempty"` // the highest RSS during the window; 0: not measured
-	Allocs     float64 `json:"allocs_per_op,omitempty"`  // heap allocations of the serving processes; 0: not measured
-	Snapshots  []int   `json:"snapshots,omitempty"`      // how many snapshots each member took during the window
+	CPUPerOp   float64 `json:"cpu_us_per_op"`             // of the serving processes, all together
+	OwnCPU     float64 `json:"own_cpu_us_per_op"`         // of the process that made the load
+	RSS        int64   `json:"rss_bytes"`                 // of the serving processes, all together: at the end, or from SampleRSS
+	Anonymous  int64   `json:"anonymous_bytes,omitempty"` // the part of RSS that no file backs
+	PeakRSS    int64   `json:"peak_rss_bytes,omitempty"`  // the highest RSS during the window; 0: not measured
+	Allocs     float64 `json:"allocs_per_op,omitempty"`   // heap allocations of the serving processes; 0: not measured
+	Snapshots  []int   `json:"snapshots,omitempty"`       // how many snapshots each member took during the window
 	Seconds    float64 `json:"seconds"`
 	Errors     int     `json:"errors"`
 	FirstError string  `json:"first_error,omitempty"`
@@ -67,7 +68,7 @@ func Latencies(took []time.Duration, length time.Duration) Window {
 }
 
 func collect(workers []worker, e edges) Window {
-	w := Window{Seconds: e.length.Seconds(), RSS: e.after.RSS}
+	w := Window{Seconds: e.length.Seconds(), RSS: e.after.RSS, Anonymous: e.after.Anonymous}
 	var took []time.Duration
 	for i := range workers {
 		took = append(took, workers[i].took...)
