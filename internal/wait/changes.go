@@ -3,7 +3,6 @@ package wait
 import (
 	"context"
 	"math"
-	"slices"
 	"sync"
 	"time"
 )
@@ -14,12 +13,7 @@ const NoTimeout = time.Duration(math.MaxInt64)
 // Changes lets goroutines wait for a condition without polling. The zero value is ready for use.
 type Changes struct {
 	mu      sync.Mutex
-	waiters []*waiter
-}
-
-type waiter struct {
-	ready func() bool
-	done  chan struct{}
+	waiters map[chan struct{}]func() bool // the condition at which each channel is closed
 }
 
 // Notify wakes the callers of Await whose condition holds now. Call it after each change of anything
@@ -27,13 +21,12 @@ type waiter struct {
 func (c *Changes) Notify() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.waiters = slices.DeleteFunc(c.waiters, func(w *waiter) bool {
-		if !w.ready() {
-			return false
+	for done, ready := range c.waiters {
+		if ready() {
+			close(done)
+			delete(c.waiters, done)
 		}
-		close(w.done)
-		return true
-	})
+	}
 }
 
 // Await waits until the condition holds or the timeout expires. It returns false if ctx has ended.
@@ -41,23 +34,29 @@ func (c *Changes) Notify() {
 // The condition must be quick and must not block. It is evaluated on the goroutine that calls Notify, so that a
 // change wakes only the callers that it affects.
 func (c *Changes) Await(ctx context.Context, timeout time.Duration, ready func() bool) bool {
-	w := &waiter{ready, make(chan struct{})}
 	c.mu.Lock()
-	c.waiters = append(c.waiters, w)
+	if ready() {
+		c.mu.Unlock()
+		return ctx.Err() == nil
+	}
+	if c.waiters == nil {
+		c.waiters = map[chan struct{}]func() bool{}
+	}
+	done := make(chan struct{})
+	c.waiters[done] = ready
 	c.mu.Unlock()
-	c.Notify() // the change may have come before the call
 
 	var expired <-chan time.Time
 	if timeout != NoTimeout {
 		expired = time.After(timeout)
 	}
 	select {
-	case <-w.done:
+	case <-done:
 	case <-expired:
 	case <-ctx.Done():
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.waiters = slices.DeleteFunc(c.waiters, func(other *waiter) bool { return other == w })
+	delete(c.waiters, done)
 	return ctx.Err() == nil
 }

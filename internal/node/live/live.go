@@ -3,6 +3,7 @@
 package live
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -24,8 +25,7 @@ type State struct {
 	Applied, Committed, Last atomic.Uint64
 
 	view    atomic.Pointer[member.View]
-	mu      sync.Mutex
-	changed chan struct{} // closed and replaced when the view changes
+	changes wait.Changes // of the view, and the end of ctx
 
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -43,50 +43,42 @@ type Config struct {
 
 // New returns the shared state of a new node. Its View method returns nil until Publish is called.
 func New(cfg Config) *State {
-	s := &State{Config: cfg, changed: make(chan struct{})}
+	s := &State{Config: cfg}
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
+	context.AfterFunc(s.ctx, s.changes.Notify)
 	return s
 }
 
 // View returns the latest published description of the node's status and membership. It must not be changed.
 func (s *State) View() *member.View { return s.view.Load() }
 
-// Publish makes v the current description of the node's status and membership, and wakes the callers of Wait.
+// Publish makes v the current description of the node's status and membership, and wakes the callers of Wait
+// whose condition it meets.
 func (s *State) Publish(v *member.View) {
 	s.view.Store(v)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	close(s.changed)
-	s.changed = make(chan struct{})
+	s.changes.Notify()
 }
 
 // Wait waits until ok returns true for the node's published status and membership. It returns an error if ctx ends or
-// the node stops first.
+// the node stops first. The event loop calls ok, so it must be quick and must not block.
 func (s *State) Wait(ctx context.Context, ok func(*member.View) bool) error {
-	for {
-		// Get the notification channel before loading the view. In the other order, an update in between would be
-		// missed.
-		s.mu.Lock()
-		changed := s.changed
-		s.mu.Unlock()
-		if ok(s.View()) {
-			return nil
-		}
-		select {
-		case <-changed:
-		case <-s.ctx.Done():
-			return s.StoppedErr()
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
+	return s.WaitUpTo(ctx, wait.NoTimeout, ok)
 }
 
 // WaitUpTo is like Wait, but returns [context.DeadlineExceeded] after the timeout.
 func (s *State) WaitUpTo(ctx context.Context, timeout time.Duration, ok func(*member.View) bool) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	return s.Wait(ctx, ok)
+	met := false
+	s.changes.Await(ctx, timeout, func() bool {
+		met = ok(s.View())
+		return met || s.ctx.Err() != nil
+	})
+	switch {
+	case met:
+		return nil
+	case s.ctx.Err() != nil:
+		return s.StoppedErr()
+	}
+	return cmp.Or(ctx.Err(), context.DeadlineExceeded)
 }
 
 // HasLeader reports whether the node is a member of a cluster, and knows the leader.
