@@ -148,7 +148,7 @@ func (r *Replica) prepare(m *raftpb.Message) bool {
 		// A witness must not receive data, so drop the appends and snapshots that raft addresses to it. witnesses.feed
 		// sends stripped copies instead.
 		return false
-	case !r.witnesses.has(cluster.NodeID(m.GetTo())) && r.peers.repeatsHeartbeat(m):
+	case !r.witnesses.has(cluster.NodeID(m.GetTo())) && (r.peers.repeatsHeartbeat(m) || r.peers.omitsHeartbeat(m)):
 		return false
 	case m.GetType() == raftpb.MsgPreVote && r.workers.delaysCampaign():
 		return false // raft tries again after an election timeout if there is no leader

@@ -34,6 +34,7 @@ type peer struct {
 	acked, stored uint64
 	match         uint64 // highest acknowledged index
 	apply         applyProgress
+	traffic       appendTraffic
 
 	stall    stall  // last report of the peer about its disk and its state machine
 	reported uint64 // tick of that report; 0 if there was none
@@ -83,6 +84,7 @@ func (ps *peers) note(m *raftpb.Message) {
 		ps.known[from] = p
 	}
 	p.last = ps.tick
+	p.traffic.acked = p.traffic.acked || isAck(m)
 	ps.noteApplied(p, m)
 }
 
