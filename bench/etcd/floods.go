@@ -86,7 +86,7 @@ func replayHistory(ctx context.Context, c *clientv3.Client, _ int) error {
 func (s settings) floods() suite {
 	u := suite{
 		name: "floods",
-		about: fmt.Sprintf("3 member processes, %d small updates a second beside a flood from the same host, "+
+		about: fmt.Sprintf("3 member processes, %d updates of 4 KB a second beside a flood from the same host, "+
 			"medians of %d rounds of %v after %v of warm-up", modestRate, s.rounds, s.duration, s.warmUp),
 		fresh: true,
 		write: measure.WriteColumns(measure.P50, measure.P99, measure.Failed, measure.Flood, measure.FloodAlone, measure.MemberPeak),
@@ -111,6 +111,9 @@ func (f flood) run(ctx context.Context, r *rig, srv *servers, sample *measure.Sa
 		return err
 	})
 	if err != nil {
+		return err
+	}
+	if err := updated.fill(ctx, r.conns[srv.leader]); err != nil {
 		return err
 	}
 	modest := modestClient{Duration: r.duration}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"os"
 	"os/exec"
 	"time"
@@ -20,18 +19,20 @@ const (
 	modestCommand = "modest-client" // the first argument with which this program runs a modestClient
 )
 
-// modestClient updates a few small keys at a fixed rate.
+// modestClient updates the objects of the suite rates at a fixed rate.
 type modestClient struct {
 	Endpoints []string
 	Duration  time.Duration
 }
 
 func (m modestClient) run(ctx context.Context, conns []*clientv3.Client) (measure.Window, error) {
-	value := randomValue(256)
-	return arrivals(modestRate).Run(ctx, func(ctx context.Context, n int) error {
-		_, err := conns[n%len(conns)].Put(ctx, fmt.Sprintf("/registry/leases/node-%d", n%100), value)
-		return err
-	}, measure.For(m.Duration))
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	u, err := newUpdater(ctx, updated, conns, conns[0])
+	if err != nil {
+		return measure.Window{}, err
+	}
+	return u.run(ctx, modestRate, m.Duration)
 }
 
 // runAsProcess runs the client in a separate process, so that the flooding client's goroutines don't delay it.
