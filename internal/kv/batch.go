@@ -5,8 +5,6 @@ import (
 	"math"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/musterhq/muster/internal/kv/engine"
 	"github.com/musterhq/muster/internal/kv/mvcc"
 )
@@ -158,7 +156,7 @@ func (a *applier) writeBatch(st *engine.State) (size int, err error) {
 	// after that flush would never be subtracted.
 	d.Unflushed.Add(written)
 	d.NoteWrite(written)
-	if err := a.DB.Apply(b, pebble.NoSync); err != nil {
+	if err := d.Write(b); err != nil {
 		return 0, err
 	}
 	if a.store.opt.OnCommit != nil {

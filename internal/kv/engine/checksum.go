@@ -92,6 +92,9 @@ func (f checkedFile) ReadAt(b []byte, off int64) (n int, err error) {
 		n, err = f.readChecked(b, off)
 		return err
 	})
+	if f.engine != nil {
+		f.engine.countTraffic(&f.engine.traffic.read, n)
+	}
 	return n, err
 }
 

@@ -19,6 +19,7 @@ import (
 // Database is one Pebble database of the store. Restore replaces the store's database;
 // reads in progress keep using the database that they started with.
 type Database struct {
+	engine    *Engine
 	name      string // name of its directory
 	DB        *pebble.DB
 	State     atomic.Pointer[State] // as of the last commit; written only by the goroutine that calls Apply
@@ -46,6 +47,7 @@ type Database struct {
 
 	blobs                  blobState
 	load                   load
+	flushDelay             flushDelay
 	scheduler              *scheduler
 	flushPacer, mergePacer pacer
 }
@@ -76,12 +78,18 @@ func (d *Database) Publish(st *State) {
 func (d *Database) apply(b *pebble.Batch) error {
 	d.LockWrites()
 	defer d.UnlockWrites()
+	return d.Write(b)
+}
+
+// Write applies a batch without a sync. The caller must hold [Database.LockWrites].
+func (d *Database) Write(b *pebble.Batch) error {
+	defer d.engine.countTraffic(&d.engine.traffic.written, b.Len())
 	return d.DB.Apply(b, pebble.NoSync)
 }
 
 // openDatabase opens the database in the subdirectory name.
 func (e *Engine) openDatabase(name string) (*Database, error) {
-	d := &Database{name: name, writing: make(chan struct{}, 1), epoch: &sync.WaitGroup{}}
+	d := &Database{engine: e, name: name, writing: make(chan struct{}, 1), epoch: &sync.WaitGroup{}}
 	d.measuring = semaphore.NewWeighted(1)
 	d.load.opened, d.load.memTableBytes, d.scheduler = time.Now(), e.MemTableBytes, newScheduler(d)
 	d.current, d.retire = context.WithCancel(context.Background())
@@ -133,6 +141,7 @@ func (e *Engine) FlushPaced(d *Database) error {
 	d.LockWrites()
 	done, err := d.DB.AsyncFlush()
 	d.UnlockWrites()
+	d.flushPromptly()
 	if err != nil {
 		return fmt.Errorf("flush database %s: %w", d.name, err)
 	}

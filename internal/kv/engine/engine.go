@@ -31,6 +31,8 @@ type Engine struct {
 	Room  *fsys.Room    // makes writers wait while the disk is full
 	cache *pebble.Cache // set by Open
 
+	traffic diskTraffic
+
 	copies atomic.Bool // set by Open; see CopiesFiles
 
 	Separate  atomic.Bool // new large values are written to blob files; see kv.Options.BlobFiles
@@ -58,6 +60,7 @@ func New(opt Options) *Engine {
 	return &Engine{
 		Options: opt, Room: fsys.NewRoom(), Purge: defaultPurgeLimits(), RetryDelay: defaultRetryDelay,
 		closing: make(chan struct{}), failed: make(chan struct{}), damaged: make(chan error, 1),
+		traffic: diskTraffic{wake: make(chan struct{}, 1)},
 	}
 }
 
@@ -117,6 +120,7 @@ func (e *Engine) Open(dir string, attach func(*Database) error) (err error) {
 		return fmt.Errorf("kv: %w", err)
 	}
 	e.startPurge(d)
+	d.readers.Go(func() { e.adjustMemory(d) })
 	e.setLive(d)
 	e.Room.Begin()
 	return nil

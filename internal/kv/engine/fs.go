@@ -62,6 +62,9 @@ func (fs engineFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error
 	}
 	flush, rewrite := c == "pebble-memtable-flush", c == "pebble-blob-file-rewrite"
 	compaction := c == "pebble-compaction" || rewrite
+	if flush {
+		fs.d.delayFlush()
+	}
 	if flush || compaction {
 		fs.e.waitToCreate(flush)
 	}

@@ -137,5 +137,5 @@ func (b *indexBuilder) advance(next int32) error {
 	if err := d.Index.SetState(batch, state); err != nil {
 		return err
 	}
-	return d.DB.Apply(batch, pebble.NoSync)
+	return d.Write(batch)
 }

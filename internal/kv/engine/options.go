@@ -44,8 +44,8 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 		DisableWAL:                  true, // the raft log is the WAL
 		DisableAutomaticCompactions: e.NoMerging,
 		FormatMajorVersion:          engineFormat,
-		MemTableSize:                uint64(e.MemTableBytes),
-		MemTableStopWritesThreshold: e.maxMemTables(),
+		MemTableSize:                uint64(e.MemTableBytes / memTablesPerFlush),
+		MemTableStopWritesThreshold: e.maxMemTables() * memTablesPerFlush,
 		FlushSplitBytes:             16 << 20, // the default, twice the size of a table, would enlarge compactions
 		L0CompactionThreshold:       2 * mergeDepth,
 		L0CompactionFileThreshold:   64, // tables that don't overlap must not pile up in level 0
@@ -57,7 +57,12 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 		EventListener: &pebble.EventListener{
 			BackgroundError: e.backgroundError,
 			DataCorruption:  e.dataCorruption,
+			WriteStallBegin: func(pebble.WriteStallBeginInfo) { d.flushPromptly() },
+			FlushBegin:      func(pebble.FlushInfo) { d.flushBegan() },
 			FlushEnd: func(i pebble.FlushInfo) {
+				if i.Err != nil {
+					d.flushDelay.skip(d.load.flushes.Load() + 3) // the retry, and the flush of later batches
+				}
 				d.Flushed.Store(true)
 				d.load.flushes.Add(1) // first, so that Measure notices the subtraction
 				d.subtractFlushed(i)

@@ -185,6 +185,7 @@ func (e *Engine) mergeAll(ctx context.Context, d *Database) error {
 		}
 		isOld := func(t pebble.SSTableInfo) bool { return t.SmallestSeqNum <= newest }
 		if slices.ContainsFunc(slices.Concat(levels[:lastLevel]...), isOld) {
+			d.flushPromptly() // Compact first waits for the flush of the keys in its range
 			err = d.DB.Compact(ctx, bounds[i-1], bounds[i], true)
 		}
 	}

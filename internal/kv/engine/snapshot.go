@@ -191,6 +191,7 @@ func (e *Engine) Restore(dir string, through uint64, attach func(*Database) erro
 		return e.Failure()
 	}
 	e.startPurge(d)
+	d.readers.Go(func() { e.adjustMemory(d) })
 	e.removeWhenUnused(e.setLive(d))
 	return nil
 }

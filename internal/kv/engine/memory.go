@@ -1,0 +1,116 @@
+package engine
+
+import (
+	"math"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/internal/wait"
+)
+
+// This file makes the memory of the memtables and the block cache follow the load. Pebble fixes their sizes when it
+// opens a database, so the engine gives it small memtables and a cache of the largest size, and then does two things:
+//
+//   - It delays a flush while commands are being applied. More memtables fill meanwhile, and Pebble writes them to one
+//     table. So heavy writes get large flushes, which need fewer merges, and light writes keep only two memtables.
+//   - It reserves the part of the cache that exceeds the bytes recently read from disk. So the cache grows while it
+//     misses, and shrinks until it misses again.
+
+const (
+	// memTablesPerFlush is the number of Pebble's memtables in Options.MemTableBytes.
+	memTablesPerFlush = 4
+	// maxFlushDelay is the longest time for which a flush is delayed.
+	maxFlushDelay = 10 * time.Second
+	// readWindow is the time for which a read from disk enlarges the cache. The effect decays exponentially.
+	readWindow = 8 * time.Second
+	// minAdjustInterval limits the number of adjustments, because each reads Pebble's metrics.
+	minAdjustInterval = 10 * time.Millisecond
+)
+
+// diskTraffic counts the bytes that an engine reads and writes, for [Engine.adjustMemory]. Any goroutine may use it.
+type diskTraffic struct {
+	read, written atomic.Int64  // since the last adjustment
+	wake          chan struct{} // has a value if an adjustment is due
+}
+
+// countTraffic adds n to a counter of e.traffic.
+func (e *Engine) countTraffic(counter *atomic.Int64, n int) {
+	if counter.Add(int64(n)) >= e.adjustBytes() {
+		wait.Notify(e.traffic.wake)
+	}
+}
+
+// adjustBytes returns the number of bytes read or written after which the memory is adjusted. A write of that size
+// fills at most one memtable.
+func (e *Engine) adjustBytes() int64 { return e.MemTableBytes / memTablesPerFlush / 4 }
+
+// adjustMemory resizes the cache and ends the delays of flushes, until d is retired.
+func (e *Engine) adjustMemory(d *Database) {
+	var recentReads float64
+	release := func() {}
+	defer func() { release() }()
+	for last := time.Now(); ; {
+		now, flushes := time.Now(), d.load.flushes.Load()
+		recentReads *= math.Exp(-now.Sub(last).Seconds() / readWindow.Seconds())
+		recentReads, last = min(recentReads+float64(e.traffic.read.Swap(0)), float64(e.CacheBytes)), now
+		e.traffic.written.Store(0)
+
+		m := d.DB.Metrics().MemTable
+		if int64(m.Size) > 2*e.MemTableBytes {
+			d.flushDelay.skip(flushes + 1)
+		}
+		// Pebble counts the memtables as part of the cache. The last term leaves room for blocks even after the next
+		// memtable is allocated.
+		used := int64(m.Size+m.ZombieSize) + int64(recentReads) + e.MemTableBytes/2
+		release()
+		release = e.cache.Reserve(int(max(e.CacheBytes-used, 0)))
+
+		var decayed <-chan time.Time
+		if int64(recentReads) >= e.adjustBytes() {
+			decayed = time.After(wait.UntilTick(time.Second))
+		}
+		select {
+		case <-e.traffic.wake:
+		case <-decayed:
+		case <-d.current.Done():
+		}
+		if wait.Sleep(d.current, minAdjustInterval-time.Since(now)) != nil {
+			return
+		}
+	}
+}
+
+// flushDelay decides how long the flushes of a database wait before they write.
+type flushDelay struct {
+	until   atomic.Int64 // the end of the current flush's delay, on the clock of load.now
+	skipped atomic.Int64 // flushes up to this number, as counted by load.flushes, are not delayed
+	changes wait.Changes // of skipped
+}
+
+// skip ends or prevents the delay of the flushes up to the given number.
+func (f *flushDelay) skip(flush int64) {
+	for old := f.skipped.Load(); old < flush && !f.skipped.CompareAndSwap(old, flush); {
+		old = f.skipped.Load()
+	}
+	f.changes.Notify()
+}
+
+// flushPromptly lets the running flush and the next one proceed without a delay. Together they write all earlier batches.
+func (d *Database) flushPromptly() { d.flushDelay.skip(d.load.flushes.Load() + 2) }
+
+// flushBegan sets the delay of a flush that Pebble has just started.
+func (d *Database) flushBegan() {
+	until := d.load.now()
+	if d.load.comesFirst() {
+		until += int64(maxFlushDelay)
+	}
+	d.flushDelay.until.Store(until)
+}
+
+// delayFlush waits until the running flush may create a file.
+func (d *Database) delayFlush() {
+	f := &d.flushDelay
+	if left := time.Duration(f.until.Load() - d.load.now()); left > 0 {
+		f.changes.Await(d.current, left, func() bool { return f.skipped.Load() > d.load.flushes.Load() })
+	}
+}
