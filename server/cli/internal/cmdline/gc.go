@@ -2,36 +2,72 @@ package cmdline
 
 import (
 	"context"
+	"math"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
+
+	"github.com/musterhq/muster/internal/wait"
 )
 
-// TuneGC sets GOGC after each garbage collection, until ctx ends.
+// TuneGC sets GOGC after each garbage collection and every few seconds, until ctx ends.
 //
-// By default, Go lets the heap grow by its whole size between two collections. But a
-// collection spends time only on memory with pointers, and much of a member's heap has
-// none: log entries, values and, in a build without cgo, Pebble's cache and memtables.
-// TuneGC lets the heap grow less, as long as collections stay cheap and infrequent. At a
-// light load, it lets a small heap grow to three times its size.
+// By default, Go lets the heap grow by its whole size between two collections, whatever the load. But a collection
+// spends time only on memory with pointers, and much of a member's heap has none: log entries, values and, in a build
+// without cgo, Pebble's cache and memtables. TuneGC lets the heap grow by as much as the CPU time saved is worth; see
+// gcPercent. When a burst ends, TuneGC returns its memory to the operating system.
 func TuneGC(ctx context.Context) {
-	percent, previous := maxPercent, readHeap()
-	var adjust func()
-	adjust = func() {
-		if ctx.Err() != nil {
-			return
+	collected := make(chan struct{}, 1)
+	var notify func()
+	notify = func() {
+		if ctx.Err() == nil {
+			wait.Notify(collected)
+			afterNextGC(notify)
 		}
-		now := readHeap()
-		// Skip small adjustments, because setting the GC percentage stops the world.
-		if next := gcPercent(previous, now); next < percent*4/5 || next > percent*5/4 {
-			debug.SetGCPercent(next)
-			percent = next
-		}
-		previous = now
-		afterNextGC(adjust)
 	}
-	afterNextGC(adjust)
+	afterNextGC(notify)
+	percent, h := 100, readHeap(heap{})
+	go func() {
+		var bursts burstWatch
+		for {
+			select {
+			case <-collected:
+			case <-time.After(wait.UntilTick(rateWindow)):
+			case <-ctx.Done():
+				return
+			}
+			h = readHeap(h)
+			// Skip small adjustments, because setting the GC percentage stops the world.
+			if next := gcPercent(h); next < percent*4/5 || next > percent*5/4 {
+				debug.SetGCPercent(next)
+				percent = next
+			}
+			if bursts.releaseIsDue(h) {
+				debug.FreeOSMemory()
+			}
+		}
+	}()
+}
+
+// burstWatch detects the end of a burst of allocations. At a light load, Go would keep the burst's memory for minutes.
+type burstWatch struct {
+	peak  float64   // the highest rate of allocations since the last burst ended
+	again time.Time // when the memory is released a second time; zero if it was
+}
+
+// releaseIsDue reports whether unused memory should be released now. That is when a burst ends, and again when the
+// store's caches have shrunk.
+func (b *burstWatch) releaseIsDue(h heap) bool {
+	switch b.peak = max(b.peak, h.rate); {
+	case b.peak > burstRate && h.rate < b.peak/8:
+		b.peak, b.again = 0, h.at.Add(shrinkTime)
+	case b.peak <= burstRate && !b.again.IsZero() && h.at.After(b.again):
+		b.again = time.Time{}
+	default:
+		return false
+	}
+	return true
 }
 
 // afterNextGC calls f once, after the next garbage collection.
@@ -43,43 +79,43 @@ type heap struct {
 	live      float64
 	scanned   float64 // the part of live that has pointers; stacks count stackCost times
 	allocated float64 // since the program started
+	rate      float64 // allocated per second, on average over the last rateWindow
 }
 
-func readHeap() heap {
+// readHeap returns the current state of the heap. It computes the rate from the previous state.
+func readHeap(previous heap) heap {
 	samples := []metrics.Sample{
 		{Name: "/gc/scan/stack:bytes"}, {Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"}, {Name: "/gc/heap/allocs:bytes"},
 	}
 	metrics.Read(samples)
 	value := func(i int) float64 { return float64(samples[i].Value.Uint64()) }
 	stacks := value(0)
-	return heap{at: time.Now(), live: value(1) + stacks, scanned: value(2) + stackCost*stacks, allocated: value(3)}
+	h := heap{at: time.Now(), live: value(1) + stacks, scanned: value(2) + stackCost*stacks, allocated: value(3)}
+	elapsed := max(h.at.Sub(previous.at), time.Millisecond).Seconds()
+	kept := math.Exp(-elapsed / rateWindow.Seconds())
+	h.rate = kept*previous.rate + (1-kept)*(h.allocated-previous.allocated)/elapsed
+	return h
 }
 
 const (
-	growthPerScanned = 2                      // bytes that may be allocated for each scanned byte
-	stackCost        = 3                      // scanning a byte of a stack takes about as long as so many bytes of the heap
-	minInterval      = 300 * time.Millisecond // desired minimum time between two collections
-	minPercent       = 20
-	maxPercent       = 100
+	stackCost  = 3 // scanning a byte of a stack takes about as long as so many bytes of the heap
+	rateWindow = 2 * time.Second
+	burstRate  = 8 << 20 // bytes per second
+	shrinkTime = 30 * time.Second
 
-	idealInterval = 15 * time.Second // desired time between two collections
-	idealGrowth   = 32 << 20         // the most bytes by which the heap grows to reach that interval
-
-	// A load is light if it allocates less than lightRate bytes per second. Garbage collections then dominate the tail
-	// latency, so the limits idealGrowth and maxPercent are multiplied by lightFactor.
-	lightRate   = 16 << 20
-	lightFactor = 2
+	// growthTime sets the price of memory against CPU time. A heap that allocates its scanned size in this time may
+	// grow by that size.
+	growthTime = 4 * time.Second
+	maxGrowth  = 48 << 20 // in bytes; a larger heap may double
+	minPercent = 10
 )
 
-// gcPercent computes a GOGC value from the heap statistics of two consecutive garbage collections.
-func gcPercent(previous, now heap) int {
-	bytesPerSecond := (now.allocated - previous.allocated) / max(now.at.Sub(previous.at), time.Millisecond).Seconds()
-	growth := max(growthPerScanned*now.scanned, bytesPerSecond*minInterval.Seconds())
-	// Spend a little more memory to collect less often: each collection delays requests by milliseconds.
-	ideal, live := bytesPerSecond*idealInterval.Seconds(), max(now.live, 1)
-	limit := min(idealGrowth, live*maxPercent/100)
-	if bytesPerSecond < lightRate {
-		limit *= lightFactor
-	}
-	return int(max(min(100*growth/live, maxPercent), 100*min(ideal, limit)/live, minPercent))
+// gcPercent returns the value of GOGC for the heap h.
+//
+// If the heap grows by g bytes between collections, their CPU time is proportional to scanned*rate/g. The sum of that
+// cost and the cost of the g bytes is lowest if g is proportional to the square root of scanned*rate (Kirisame, Shenoy
+// and Panchekha, "Optimal Heap Limits for Reducing Browser Memory Use", 2022).
+func gcPercent(h heap) int {
+	growth := min(math.Sqrt(h.scanned*h.rate*growthTime.Seconds()), max(h.live, maxGrowth))
+	return max(int(100*growth/max(h.live, 1<<20)), minPercent)
 }
