@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"runtime"
 	"slices"
 	"time"
 
@@ -58,6 +59,10 @@ func (s *Server) withIntake(desc grpc.ServiceDesc, kind messageKind) *grpc.Servi
 	desc.Methods = slices.Clone(desc.Methods)
 	for i, m := range desc.Methods {
 		desc.Methods[i].Handler = func(srv any, ctx context.Context, decode func(any) error, chain grpc.UnaryServerInterceptor) (any, error) {
+			if s.unaryCalls.Add(1) <= maxGrownStacks {
+				growStack()
+			}
+			defer s.unaryCalls.Add(-1)
 			var inbound budget.Inbound
 			var refusal error
 			defer inbound.End()
@@ -78,6 +83,19 @@ func (s *Server) withIntake(desc grpc.ServiceDesc, kind messageKind) *grpc.Servi
 		}
 	}
 	return &desc
+}
+
+// maxGrownStacks is the number of concurrent calls that get a large stack in advance. Thousands of waiting calls would
+// waste much memory with theirs.
+const maxGrownStacks = 32
+
+// growStack enlarges the goroutine's stack to the 16 KiB that most calls need. Garbage collections shrink the stacks of
+// gRPC's idle workers, and growing one step by step, deep in a call, costs many times as much.
+//
+//go:noinline
+func growStack() {
+	var frame [8 << 10]byte
+	runtime.KeepAlive(&frame)
 }
 
 // Registrar returns a registrar for further services of the same gRPC server. Their requests are limited like those of

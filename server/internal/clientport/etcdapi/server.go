@@ -191,6 +191,7 @@ type Server struct {
 	lastEvents     atomic.Pointer[encodedEvents] // sent last on any watch stream
 
 	pageBytesPerKey atomic.Int64 // the most that a key has needed in recent pages of lists
+	unaryCalls      atomic.Int32 // in flight; see maxGrownStacks
 
 	watchCount, streamCount *budget.Count
 	limitLines              rate.Sometimes // see limitReached
