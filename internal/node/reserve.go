@@ -119,7 +119,7 @@ func (r *reserve) admit(ctx context.Context, client *fair.Request, size int64) (
 		if st == nil {
 			return 0, nil
 		}
-		d, left := st.limiting, st.allowance-(r.written()-st.written)
+		d, left := &st.limiting, st.allowance-(r.written()-st.written)
 		if r.connects.Load() != st.connects {
 			r.checks.Wake()
 			left = min(left, 256<<10)
@@ -238,7 +238,7 @@ func (r *reserve) makeRoom(ctx context.Context, room int64) ballast.Space {
 	ctx, cancel := context.WithTimeout(ctx, r.n.live.ElectionTimeout/2)
 	defer cancel()
 	s := r.measure()
-	for busy := true; busy && r.roomIn(s).lacks(room); s = r.measure() {
+	for busy := true; busy && new(r.roomIn(s)).lacks(room); s = r.measure() {
 		minBytes := s.Margin().Bytes / 2
 		freeing, err := onLoop(ctx, r.n, func() bool { return r.n.m.Snapshots.FreeSpace(minBytes, true) })
 		busy = err == nil && freeing && wait.Sleep(ctx, snapshotPoll) == nil

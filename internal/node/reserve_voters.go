@@ -40,19 +40,19 @@ func (r *reserve) roomIn(s ballast.Space) diskRoom {
 	return d
 }
 
-func (d diskRoom) spare() int64 { return d.Available - d.Needed }
-func (d diskRoom) short() bool  { return d.spare() < 0 }
-func (d diskRoom) tight() bool  { return d.spare() < max(d.Margin, d.Needed/2) }
+func (d *diskRoom) spare() int64 { return d.Available - d.Needed }
+func (d *diskRoom) short() bool  { return d.spare() < 0 }
+func (d *diskRoom) tight() bool  { return d.spare() < max(d.Margin, d.Needed/2) }
 
 // lacks reports whether the disk keeps its reserve, but has less than the given room beyond it. Half of the margin counts
 // as room, so that a small command is refused only when the disk is short.
-func (d diskRoom) lacks(room int64) bool {
+func (d *diskRoom) lacks(room int64) bool {
 	return !d.short() && room > d.spare()+d.Margin/2+d.Spendable
 }
 
 // allowance is only a fraction of the spare space, because each logged byte also enlarges the next snapshot and maybe
 // the state machine's files, and because all members admit commands at the same time.
-func (d diskRoom) allowance() int64 { return max(d.spare(), d.Margin) / 8 }
+func (d *diskRoom) allowance() int64 { return max(d.spare(), d.Margin) / 8 }
 
 // decide updates st from the disks of the voters, of which a commit needs the given number.
 //

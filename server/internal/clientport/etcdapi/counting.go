@@ -101,6 +101,12 @@ func (s *Server) hostOf(ctx context.Context) string {
 func (s *Server) CountUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	c := s.newCounted(ctx, info.FullMethod)
 	resp, err := next(c, req)
+	s.countUnary(ctx, c, req, resp, err)
+	return resp, err
+}
+
+// countUnary records a call that has ended. It is a function of its own to keep the stacks of waiting calls small.
+func (s *Server) countUnary(ctx context.Context, c *counted, req, resp any, err error) {
 	took := time.Since(c.start)
 	e, result := c.entry(""), resp
 	if c.call != nil { // resp may be encoded already
@@ -119,7 +125,6 @@ func (s *Server) CountUnary(ctx context.Context, req any, info *grpc.UnaryServer
 	e.Amounts[top.ReadTime] += float64(c.hashTime)
 	addRequest(&e, req, result, took)
 	s.recorder.Record(&e, took)
-	return resp, err
 }
 
 // countInvalid counts a call that fails before it reaches the interceptors.

@@ -71,6 +71,10 @@ func (t *Tracer) Propose(ctx context.Context, node service.Node, command []byte)
 	if t == nil || !sampled(ctx) {
 		return node.Propose(ctx, command)
 	}
+	return t.proposeInSpan(ctx, node, command) // a function of its own, to keep the stacks of other calls small
+}
+
+func (t *Tracer) proposeInSpan(ctx context.Context, node service.Node, command []byte) (statemachine.Result, error) {
 	var req timeline.Request
 	_, span := t.tracer.Start(ctx, "propose", trace.WithAttributes(attribute.Int("muster.bytes", len(command))))
 	start := time.Now()
