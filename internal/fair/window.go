@@ -44,6 +44,8 @@ const (
 	// baseRounds is the number of consecutive, lightly loaded measurement rounds from which the latency of an idle
 	// cluster is estimated.
 	baseRounds = 4
+	// basePeriod is the time for which the lowest estimate of that latency is kept, at least; see [Window.BaseTime].
+	basePeriod = 2 * time.Second
 	// maxSlowdown is the largest factor by which commands are assumed to exceed their estimated time; see
 	// [Window.IsSmall].
 	maxSlowdown = 10
@@ -82,6 +84,9 @@ type Window struct {
 	nextBase    time.Duration // the lowest round.base of the latest light rounds
 	lightRounds int
 	syncs       [2]time.Duration // the two latest estimates of the time for a sync
+
+	lowest      [2]time.Duration // the lowest base time of the current basePeriod, and of the one before; 0: none
+	periodStart time.Time
 }
 
 // tally counts commands and their bytes.
@@ -130,7 +135,28 @@ func (w *Window) Time(t Target) time.Duration { return t.Delay + time.Duration(t
 func (w *Window) SyncTime() time.Duration { return min(w.syncs[0], w.syncs[1]) }
 
 // BaseTime returns the estimated latency of one command in an idle cluster; see [Target].
-func (w *Window) BaseTime() time.Duration { return max(w.base, w.SyncTime(), w.Distance) }
+//
+// It is the lowest estimate of the last few seconds, as the round-trip time is in BBR. A flood also delays syncs and
+// small commands. If each such delay raised the base time, the window would grow, and cause longer delays.
+func (w *Window) BaseTime() time.Duration {
+	base := max(w.base, w.SyncTime())
+	for _, lowest := range w.lowest {
+		base = min(base, cmp.Or(lowest, base))
+	}
+	return max(base, w.Distance)
+}
+
+// noteBase updates w.lowest.
+func (w *Window) noteBase(now time.Time) {
+	if age := now.Sub(w.periodStart); age >= 2*basePeriod {
+		w.lowest, w.periodStart = [2]time.Duration{}, now
+	} else if age >= basePeriod {
+		w.lowest, w.periodStart = [2]time.Duration{0, w.lowest[0]}, now
+	}
+	if base := max(w.base, w.SyncTime()); w.lowest[0] == 0 || base < w.lowest[0] {
+		w.lowest[0] = base
+	}
+}
 
 // HasRoom reports whether the window has any capacity left. If so, one more command of any cost may be proposed.
 func (w *Window) HasRoom(t Target) bool {
@@ -187,6 +213,7 @@ func (w *Window) TakeSpare(s *Share, level int, cost time.Duration, unapplied in
 }
 
 func (w *Window) take(s *Share, of *time.Duration, cost time.Duration, unapplied int, now time.Time, grown bool) {
+	w.noteBase(now)
 	if w.total == 0 {
 		w.oldest = now
 	}

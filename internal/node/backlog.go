@@ -111,7 +111,7 @@ func (b *backlog) target(r *fair.Request, timeout time.Duration, now time.Time) 
 	switch {
 	case r == nil:
 	case now.Sub(b.modestAt) < recently:
-		t, least = sharedTarget, least/2
+		t, least = sharedTarget, min(least, b.window.BaseTime())/2
 		t.Most = t.Delay + b.window.BaseTime()/2 // one large command that was fast must not admit several more
 	case b.window.Used()+time.Duration(b.callers.Cost()) > floodCost && !b.window.IsSmall():
 		t = floodTarget
