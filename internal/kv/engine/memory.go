@@ -12,7 +12,8 @@ import (
 // opens a database, so the engine gives it small memtables and a cache of the largest size, and then does two things:
 //
 //   - It delays a flush while commands are being applied. More memtables fill meanwhile, and Pebble writes them to one
-//     table. So heavy writes get large flushes, which need fewer merges, and light writes keep only two memtables.
+//     table. So heavy writes to a large store get large flushes, which need fewer merges. Otherwise there are only
+//     two memtables.
 //   - It reserves the part of the cache that exceeds the bytes recently read from disk. So the cache grows while it
 //     misses, and shrinks until it misses again.
 
@@ -55,8 +56,10 @@ func (e *Engine) adjustMemory(d *Database) {
 		recentReads, last = min(recentReads+float64(e.traffic.read.Swap(0)), float64(e.CacheBytes)), now
 		e.traffic.written.Store(0)
 
-		m := d.DB.Metrics().MemTable
-		if int64(m.Size) > 2*e.MemTableBytes {
+		// Large flushes save little in a small store, because its merges are short.
+		metrics := d.DB.Metrics()
+		m := &metrics.MemTable
+		if int64(m.Size) > min(2*e.MemTableBytes, LiveBytes(metrics)/2) {
 			d.flushDelay.skip(flushes + 1)
 		}
 		// Pebble counts the memtables as part of the cache. The last term leaves room for blocks even after the next
@@ -105,6 +108,7 @@ func (d *Database) flushBegan() {
 		until += int64(maxFlushDelay)
 	}
 	d.flushDelay.until.Store(until)
+	wait.Notify(d.engine.traffic.wake)
 }
 
 // delayFlush waits until the running flush may create a file.

@@ -50,20 +50,33 @@ func writeValues(t *testing.T, d *Database, count int, pause time.Duration) (pea
 	return peak
 }
 
+// storedKeys is the number of keys that fill writes.
+const storedKeys = 8 * testFlushBytes / testValueBytes
+
+// fill makes the store large enough for delayed flushes.
+func fill(t *testing.T, e *Engine, d *Database) {
+	writeValues(t, d, storedKeys, 0)
+	must(t, e.Flush(d))
+}
+
 func memTableMemory(d *Database) uint64 {
 	m := d.DB.Metrics().MemTable
 	return m.Size + m.ZombieSize
 }
 
 func TestMemTablesFollowTheRateOfWrites(t *testing.T) {
-	const count = 8 * testFlushBytes / testValueBytes
-	withEngine(t, func(_ *Engine, d *Database) {
-		start := time.Now()
+	const count = storedKeys
+	withEngine(t, func(e *Engine, d *Database) {
+		if peak := writeValues(t, d, count/8, 5*time.Millisecond); peak > testFlushBytes*3/4 {
+			t.Errorf("heavy writes to a small store: memtables of %d bytes", peak)
+		}
+		fill(t, e, d)
+		start, before := time.Now(), d.load.flushes.Load()
 		peak := writeValues(t, d, count, 5*time.Millisecond)
 		if took := time.Since(start); took != count*5*time.Millisecond {
 			t.Errorf("the writes have waited, and took %v", took)
 		}
-		if flushes := d.load.flushes.Load(); flushes > 10 || peak > 3*testFlushBytes {
+		if flushes := d.load.flushes.Load() - before; flushes > 10 || peak > 3*testFlushBytes {
 			t.Errorf("heavy writes: %d flushes of eight times the flush size, and memtables of %d bytes", flushes, peak)
 		}
 		time.Sleep(2 * maxFlushDelay)
@@ -79,9 +92,9 @@ func TestMemTablesFollowTheRateOfWrites(t *testing.T) {
 // Snapshots and the purge of history wait for flushes.
 func TestAwaitedFlushIsNotDelayed(t *testing.T) {
 	withEngine(t, func(e *Engine, d *Database) {
-		writeValues(t, d, testFlushBytes/testValueBytes, time.Millisecond)
-		if n := d.load.flushes.Load(); n != 0 {
-			t.Fatalf("%d flushes were not delayed", n)
+		fill(t, e, d)
+		if writeValues(t, d, storedKeys/5, time.Millisecond); memTableMemory(d) < testFlushBytes {
+			t.Fatalf("no flush is delayed: the memtables have %d bytes", memTableMemory(d))
 		}
 		start := time.Now()
 		must(t, e.FlushPaced(d))
@@ -92,16 +105,14 @@ func TestAwaitedFlushIsNotDelayed(t *testing.T) {
 }
 
 func TestCacheFollowsTheRateOfReads(t *testing.T) {
-	const count = 8 << 20 / testValueBytes
 	withEngine(t, func(e *Engine, d *Database) {
-		writeValues(t, d, count, 0)
-		must(t, e.Flush(d))
+		fill(t, e, d)
 		random := rand.New(rand.NewPCG(1, 1))
 		// read returns the share of reads that missed the cache.
 		read := func(perSecond, seconds int) float64 {
 			before := e.cache.Metrics().Misses
 			for range perSecond * seconds {
-				if _, ok, err := Get(d.DB, numberedKey(random.IntN(count))); !ok {
+				if _, ok, err := Get(d.DB, numberedKey(random.IntN(storedKeys))); !ok {
 					t.Fatalf("a key is missing: %v", err)
 				}
 				time.Sleep(time.Second / time.Duration(perSecond))

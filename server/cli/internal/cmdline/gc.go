@@ -100,7 +100,7 @@ func readHeap(previous heap) heap {
 const (
 	stackCost  = 3 // scanning a byte of a stack takes about as long as so many bytes of the heap
 	rateWindow = 2 * time.Second
-	burstRate  = 8 << 20 // bytes per second
+	burstRate  = 2 << 20 // bytes per second
 	shrinkTime = 30 * time.Second
 
 	// growthTime sets the price of memory against CPU time. A heap that allocates its scanned size in this time may
