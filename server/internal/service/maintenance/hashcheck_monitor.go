@@ -25,11 +25,10 @@ const (
 	// stagger keeps the members from all comparing their data at the same time. When a comparison is due, the first
 	// member in the list starts it after this delay, the second after twice this delay, and so on.
 	stagger = 2 * time.Second
-	// The pause between two comparisons is pauseFactor times as long as hashing the keys takes, within these limits.
-	// Beyond longPause, it grows five times as fast, up to an hour; see pauseAfter.
-	pauseFactor = 200
+	// The pause between two comparisons is pauseFactor times as long as hashing the keys takes, within these limits;
+	// see pauseAfter.
+	pauseFactor = 1000
 	minPause    = 10 * time.Second
-	longPause   = 30 * time.Second
 	maxPause    = 24 * time.Hour
 	// maxThrottle is the longest total time for which a hash sleeps. Compacted history is not deleted during a hash.
 	maxThrottle = 2 * time.Minute
@@ -132,13 +131,10 @@ func (m *HashMonitor) leastHashTime() time.Duration {
 	return time.Duration(1000*m.Size()/hashSpeed) * time.Millisecond
 }
 
-// pauseAfter returns the time until the next comparison, if hashing the keys takes the given time. A small store is
-// compared often. For a large one, hashing takes little more than 0.1 % of the time. The pause exceeds an hour only to
-// keep that share below 1 %.
+// pauseAfter returns the time until the next comparison, if hashing the keys takes the given time. Hashing takes
+// 0.1 % of the time. The pause exceeds an hour only to keep that share below 1 %.
 func pauseAfter(hashing time.Duration) time.Duration {
-	pause := pauseFactor * hashing
-	pause = min(pause+4*max(0, pause-longPause), time.Hour)
-	return min(max(pause, 100*hashing), maxPause)
+	return min(max(min(pauseFactor*hashing, time.Hour), 100*hashing), maxPause)
 }
 
 // CompareNow compares the data hashes of all responding members, and returns an error if any are known to differ.

@@ -183,7 +183,7 @@ func TestReturningMemberShowsWhichDiffers(t *testing.T) {
 // The cost grows neither with the size of the store nor with the number of members.
 func TestMonitorCost(t *testing.T) {
 	depth.Slow(t)
-	for hashTime, want := range map[time.Duration]float64{100 * time.Millisecond: 0.5, time.Second: 0.11} {
+	for hashTime, want := range map[time.Duration]float64{100 * time.Millisecond: 0.1, time.Second: 0.1} {
 		synctest.Test(t, func(t *testing.T) {
 			m := startMonitors(t, slices.Repeat([]condition{{hashTime: hashTime}}, 5)...)[4]
 			total := 40 * pauseAfter(hashTime)
