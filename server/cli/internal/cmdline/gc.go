@@ -105,8 +105,8 @@ const (
 
 	// growthTime sets the price of memory against CPU time. A heap that allocates its scanned size in this time may
 	// grow by that size.
-	growthTime = 4 * time.Second
-	maxGrowth  = 48 << 20 // in bytes; a larger heap may double
+	growthTime = 9 * time.Second
+	maxGrowth  = 32 << 20 // in bytes; a larger heap may double
 	minPercent = 10
 )
 

@@ -17,11 +17,11 @@ func TestHeapGrowthFollowsTheLoadAndThePointers(t *testing.T) {
 		want int
 	}{
 		"idle":                      {heap{live: 20e6, scanned: 9e6, rate: 1e3}, minPercent},
-		"a light load":              {heap{live: 20e6, scanned: 9e6, rate: 1e6}, 30},
-		"four times the load":       {heap{live: 20e6, scanned: 9e6, rate: 4e6}, 60},
-		"four times the pointers":   {heap{live: 20e6, scanned: 36e6, rate: 1e6}, 60},
-		"a full cache":              {heap{live: 120e6, scanned: 9e6, rate: 16e6}, 20},
-		"a flood":                   {heap{live: 12 << 20, scanned: 9e6, rate: 1e9}, 400},
+		"a light load":              {heap{live: 20e6, scanned: 9e6, rate: 1e6}, 45},
+		"four times the load":       {heap{live: 20e6, scanned: 9e6, rate: 4e6}, 90},
+		"four times the pointers":   {heap{live: 20e6, scanned: 36e6, rate: 1e6}, 90},
+		"a full cache":              {heap{live: 120e6, scanned: 9e6, rate: 16e6}, 30},
+		"a flood":                   {heap{live: 8 << 20, scanned: 9e6, rate: 1e9}, 400},
 		"a flood with a large heap": {heap{live: 500e6, scanned: 300e6, rate: 1e9}, 100},
 	} {
 		if got := gcPercent(c.heap); got != c.want {
