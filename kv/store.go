@@ -20,7 +20,7 @@ var (
 
 // Options configure a [Store]. The zero value is ready to use.
 type Options struct {
-	CacheBytes int64        // size of the cache in memory; 0: 128 MiB
+	CacheBytes int64        // size up to which the cache in memory grows; 0: 128 MiB
 	Logger     *slog.Logger // nil: warnings and errors go to slog.Default
 	TempDir    string       // for the temporary files of [Store.Export]; "": the store's own directory
 

@@ -114,7 +114,7 @@ type Config struct {
 	// AutoCompaction deletes old revisions. Default: all revisions are kept.
 	AutoCompaction AutoCompaction
 
-	// CacheBytes is the size of the store's cache in memory. Default: that of package kv.
+	// CacheBytes is the size up to which the store's cache in memory grows. Default: that of package kv.
 	CacheBytes int64
 	// StoreFormat is how this member stores values of 1 KiB or more. Format 2 keeps them in blob files, which needs fewer
 	// disk writes. Format 1 avoids that experimental feature of Pebble. Each member has its own setting.

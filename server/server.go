@@ -163,7 +163,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	store := kv.New(kv.Options{
 		FS: storefs.For(cfg.fs()), CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir, BlobFiles: cfg.writesBlobFiles(),
 		Logger: cfg.Node.Logger, Fatal: cfg.Fatal, Tokens: auth.Tokens, OnCommit: m.Applied, OnChange: cb.changes.Notify,
-		OnExecute: cb.rangeWrites.OnExecute, OnGrant: m.Granted, MemTableBytes: private.Options(&cfg.Node).MemTableBytes,
+		OnExecute: cb.rangeWrites.OnExecute, OnGrant: m.Granted, FlushBytes: private.Options(&cfg.Node).FlushBytes,
 		MaxResponseBytes: etcdapi.MaxAppliedResponseBytes(cfg.Limits.responseBytes(), cfg.Limits.MaxResponseBytes),
 	})
 	nc := cfg.Node

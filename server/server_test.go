@@ -267,7 +267,7 @@ func newRigAt(t testing.TB, l net.Listener, change func(*Config)) *rig {
 	if err := fs.MkdirAll("data", 0o755); err != nil {
 		t.Fatal(err)
 	}
-	store := kv.New(kv.Options{FS: fs, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
+	store := kv.New(kv.Options{FS: fs, CacheBytes: 1 << 20, FlushBytes: 1 << 20})
 	if _, err := store.Open("data"); err != nil {
 		t.Fatal(err)
 	}

@@ -131,7 +131,7 @@ func (job blobJob) runWith(t *testing.T, disk vfs.FS, f *blobFault, ends bool) {
 		}
 	}(f.n)
 	opt := Options{FS: errorfs.Wrap(disk, errorfs.InjectorFunc(f.inject)), CacheBytes: 1}
-	opt.MemTableBytes = 20 * int64(job.size)
+	opt.FlushBytes = 20 * int64(job.size)
 	d := openBlobDriver(t, opt, func(s *Store) { s.engine().BlobDepth = 1 })
 	job.prepare(d, job.size)
 	f.beforeFail = func(op errorfs.Op) {

@@ -30,7 +30,7 @@ func TestOnCommitReportsSlowDisk(t *testing.T) {
 		var took []time.Duration
 		fs := slowFS{vfs.NewMem()}
 		must(t, fs.MkdirAll("d", 0o755))
-		s := New(Options{FS: fs, MemTableBytes: 64 << 10, OnCommit: func(d time.Duration) { took = append(took, d) }})
+		s := New(Options{FS: fs, FlushBytes: 64 << 10, OnCommit: func(d time.Duration) { took = append(took, d) }})
 		if _, err := s.Open("d"); err != nil {
 			t.Fatal(err)
 		}

@@ -226,7 +226,7 @@ func TestIdleStoreFreesBlobFilesBeforeItsSizeSettles(t *testing.T) {
 			}
 			return nil
 		}))
-		d := openBlobDriver(t, Options{FS: disk, MemTableBytes: 2 << 20})
+		d := openBlobDriver(t, Options{FS: disk, FlushBytes: 2 << 20})
 		d.putNumbered(0, n, size)
 		time.Sleep(time.Second)
 		must(t, d.Reclaim(t.Context()))
@@ -267,7 +267,7 @@ func TestIdleStoreFreesAFewLargeValuesAmongManySmallOnes(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				d := openBlobDriver(t, Options{FS: vfs.NewMem(), MemTableBytes: 2 << 20})
+				d := openBlobDriver(t, Options{FS: vfs.NewMem(), FlushBytes: 2 << 20})
 				d.putNumbered(0, large, size)
 				d.putNumbered(large, large+small, 200)
 				must(t, d.Reclaim(t.Context()))

@@ -88,7 +88,7 @@ func must(t testing.TB, err error) {
 }
 
 func smallOptions(disk vfs.FS) Options {
-	return Options{FS: disk, CacheBytes: 1 << 20, MemTableBytes: 64 << 10}
+	return Options{FS: disk, CacheBytes: 1 << 20, FlushBytes: 64 << 10}
 }
 
 // open opens the store and replays the log.

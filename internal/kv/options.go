@@ -14,11 +14,11 @@ import (
 
 // Options configure a [Store]. The zero value is ready to use.
 type Options struct {
-	FS            vfs.FS       // nil: the file system of the operating system
-	CacheBytes    int64        // size of the block cache, including the memtables; 0: 128 MiB
-	MemTableBytes int64        // size of a memtable, of which there are up to eight; 0: 8 MiB
-	Logger        *slog.Logger // nil: warnings and errors go to slog.Default
-	Tokens        Tokens       // stores the tokens of users; nil: don't store them
+	FS         vfs.FS       // nil: the file system of the operating system
+	CacheBytes int64        // largest size of the block cache, including the memtables; 0: 128 MiB
+	FlushBytes int64        // usual size of a flush under heavy writes; a memtable has a quarter of it; 0: 8 MiB
+	Logger     *slog.Logger // nil: warnings and errors go to slog.Default
+	Tokens     Tokens       // stores the tokens of users; nil: don't store them
 
 	// BlobFiles makes the store keep values of 1 KiB or more in blob files, which merges of its tables don't rewrite.
 	// This is store format 2. Each member has its own setting: every store reads blob files, and keeps those that it already
@@ -64,7 +64,7 @@ func (o Options) withDefaults() Options {
 		o.FS = engine.OS
 	}
 	o.CacheBytes = cmp.Or(max(o.CacheBytes, 0), 128<<20)
-	o.MemTableBytes = cmp.Or(max(o.MemTableBytes, 0), 8<<20)
+	o.FlushBytes = cmp.Or(max(o.FlushBytes, 0), 8<<20)
 	o.Logger = cmp.Or(o.Logger, warnings.Logger)
 	if o.Tokens == nil {
 		o.Tokens = noTokens{}

@@ -375,7 +375,7 @@ func TestCrashDuringPurge(t *testing.T) {
 func TestPurgeAfterStart(t *testing.T) {
 	disk := vfs.NewMem()
 	must(t, openFilledStore(t, disk, "kv", "v", 10).Close())
-	s := New(Options{FS: disk, MemTableBytes: 64 << 20})
+	s := New(Options{FS: disk, FlushBytes: 64 << 20})
 	_, err := s.Open("kv")
 	must(t, err)
 	d := &driver{TB: t, Store: s, index: 10}

@@ -48,7 +48,7 @@ func TestUsed(t *testing.T) {
 // Pebble empties a batch that has more than half the size of a memtable when it applies it.
 func TestLargeBatchCountsAsWritten(t *testing.T) {
 	d := newDriver(t)
-	size := d.opt.MemTableBytes
+	size := d.opt.FlushBytes
 	d.do(&pb.PutRequest{Key: []byte("k"), Value: make([]byte, size)})
 	if written := d.Written(); written < size {
 		t.Errorf("%d bytes count as written, want at least %d", written, size)

@@ -81,7 +81,7 @@ func New(opt Options) *Store {
 		measuring:     semaphore.NewWeighted(1),
 	}
 	e := engine.New(engine.Options{
-		FS: opt.FS, CacheBytes: opt.CacheBytes, MemTableBytes: opt.MemTableBytes, Logger: opt.Logger, Fatal: opt.Fatal,
+		FS: opt.FS, CacheBytes: opt.CacheBytes, FlushBytes: opt.FlushBytes, Logger: opt.Logger, Fatal: opt.Fatal,
 	})
 	e.Separate.Store(opt.BlobFiles)
 	s.parts = &storeParts{engine: e, hub: watch.NewHub(e)}

@@ -82,7 +82,7 @@ type Options struct {
 
 	// Tests set these fields, and only the server reads them.
 	ClientNetwork address.Host                                    // the network of the client ports
-	MemTableBytes int64                                           // see kv.Options
+	FlushBytes    int64                                           // see kv.Options
 	WrapStore     func(statemachine.Machine) statemachine.Machine // wraps the *kv.Store that the node runs
 }
 

@@ -68,7 +68,7 @@ func subtestInVirtualTime(t *testing.T, name string, f func(*testing.T)) {
 }
 
 func newStore(string) statemachine.Machine {
-	return kv.New(kv.Options{CacheBytes: 1 << 20, MemTableBytes: 1 << 20, BlobFiles: true})
+	return kv.New(kv.Options{CacheBytes: 1 << 20, FlushBytes: 1 << 20, BlobFiles: true})
 }
 
 // storedValue returns the value of a key. Every second value is large enough for a blob file.

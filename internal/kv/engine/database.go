@@ -91,7 +91,7 @@ func (d *Database) Write(b *pebble.Batch) error {
 func (e *Engine) openDatabase(name string) (*Database, error) {
 	d := &Database{engine: e, name: name, writing: make(chan struct{}, 1), epoch: &sync.WaitGroup{}}
 	d.measuring = semaphore.NewWeighted(1)
-	d.load.opened, d.load.memTableBytes, d.scheduler = time.Now(), e.MemTableBytes, newScheduler(d)
+	d.load.opened, d.load.flushBytes, d.scheduler = time.Now(), e.FlushBytes, newScheduler(d)
 	d.current, d.retire = context.WithCancel(context.Background())
 	manifest, err := e.verifyBeforeOpen(e.Path(name))
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 )
 
 func smallEngine(fs vfs.FS) *Engine {
-	return New(Options{FS: fs, CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Logger: slog.New(slog.DiscardHandler)})
+	return New(Options{FS: fs, CacheBytes: 1 << 20, FlushBytes: 1 << 20, Logger: slog.New(slog.DiscardHandler)})
 }
 
 // longKey returns a key that makes the manifest grow quickly.

@@ -18,7 +18,7 @@ import (
 //     misses, and shrinks until it misses again.
 
 const (
-	// memTablesPerFlush is the number of Pebble's memtables in Options.MemTableBytes.
+	// memTablesPerFlush is the number of Pebble's memtables in Options.FlushBytes.
 	memTablesPerFlush = 4
 	// maxFlushDelay is the longest time for which a flush is delayed.
 	maxFlushDelay = 10 * time.Second
@@ -43,7 +43,7 @@ func (e *Engine) countTraffic(counter *atomic.Int64, n int) {
 
 // adjustBytes returns the number of bytes read or written after which the memory is adjusted. A write of that size
 // fills at most one memtable.
-func (e *Engine) adjustBytes() int64 { return e.MemTableBytes / memTablesPerFlush / 4 }
+func (e *Engine) adjustBytes() int64 { return e.FlushBytes / memTablesPerFlush / 4 }
 
 // adjustMemory resizes the cache and ends the delays of flushes, until d is retired.
 func (e *Engine) adjustMemory(d *Database) {
@@ -59,12 +59,12 @@ func (e *Engine) adjustMemory(d *Database) {
 		// Large flushes save little in a small store, because its merges are short.
 		metrics := d.DB.Metrics()
 		m := &metrics.MemTable
-		if int64(m.Size) > min(2*e.MemTableBytes, LiveBytes(metrics)/2) {
+		if int64(m.Size) > min(2*e.FlushBytes, LiveBytes(metrics)/2) {
 			d.flushDelay.skip(flushes + 1)
 		}
 		// Pebble counts the memtables as part of the cache. The last term leaves room for blocks even after the next
 		// memtable is allocated.
-		used := int64(m.Size+m.ZombieSize) + int64(recentReads) + e.MemTableBytes/2
+		used := int64(m.Size+m.ZombieSize) + int64(recentReads) + e.FlushBytes/2
 		release()
 		release = e.cache.Reserve(int(max(e.CacheBytes-used, 0)))
 

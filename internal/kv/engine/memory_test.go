@@ -21,7 +21,7 @@ const (
 // withEngine calls f in virtual time, with an open engine that has a cache of 16 MiB.
 func withEngine(t *testing.T, f func(*Engine, *Database)) {
 	synctest.Test(t, func(t *testing.T) {
-		e := New(Options{FS: vfs.NewMem(), CacheBytes: 16 << 20, MemTableBytes: testFlushBytes, Logger: slog.New(slog.DiscardHandler)})
+		e := New(Options{FS: vfs.NewMem(), CacheBytes: 16 << 20, FlushBytes: testFlushBytes, Logger: slog.New(slog.DiscardHandler)})
 		must(t, e.FS.MkdirAll("kv", 0o700))
 		must(t, e.Open("kv", func(*Database) error { return nil }))
 		defer func() { must(t, e.Close()) }()

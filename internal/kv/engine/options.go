@@ -19,21 +19,23 @@ import (
 
 // Options configures an [Engine]. See kv.Options. Only Fatal may be nil.
 type Options struct {
-	FS                        vfs.FS
-	CacheBytes, MemTableBytes int64
-	Logger                    *slog.Logger
-	Fatal                     func(error)
-	NoMerging                 bool // don't merge tables in the background
+	FS                     vfs.FS
+	CacheBytes, FlushBytes int64
+	Logger                 *slog.Logger
+	Fatal                  func(error)
+	NoMerging              bool // don't merge tables in the background
 }
 
 // mergeDepth is the number of overlapping tables in level 0 at which a Pebble compaction becomes due. It is four
 // times Pebble's default, because the store's memtables are small and so are flushed more often.
 const mergeDepth = 8
 
-// maxMemTables returns the number of full memtables at which writes wait for a flush. It is four, or up to eight if they
-// fit in half of the cache. A flush makes several syncs, so on a slow disk the memtables must hold a whole burst.
+// maxMemTables returns the number of full memtables at which writes wait. It is enough for four flushes, or up to eight
+// if they fit in half of the cache. A flush makes several syncs, so on a slow disk the memtables must hold a whole burst.
 // The price is a longer wait once all are full: at 4 MB/s, Apply may pause for 15 s with eight, and for 7 s with four.
-func (e *Engine) maxMemTables() int { return int(min(max(e.CacheBytes/2/e.MemTableBytes, 4), 8)) }
+func (e *Engine) maxMemTables() int {
+	return memTablesPerFlush * int(min(max(e.CacheBytes/2/e.FlushBytes, 4), 8))
+}
 
 // pebbleOptions returns the options for database d. All databases share the cache.
 func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
@@ -44,8 +46,8 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 		DisableWAL:                  true, // the raft log is the WAL
 		DisableAutomaticCompactions: e.NoMerging,
 		FormatMajorVersion:          engineFormat,
-		MemTableSize:                uint64(e.MemTableBytes / memTablesPerFlush),
-		MemTableStopWritesThreshold: e.maxMemTables() * memTablesPerFlush,
+		MemTableSize:                uint64(e.FlushBytes / memTablesPerFlush),
+		MemTableStopWritesThreshold: e.maxMemTables(),
 		FlushSplitBytes:             16 << 20, // the default, twice the size of a table, would enlarge compactions
 		L0CompactionThreshold:       2 * mergeDepth,
 		L0CompactionFileThreshold:   64, // tables that don't overlap must not pile up in level 0

@@ -16,7 +16,7 @@ const (
 	smallJob   = 64 << 10              // bytes that a job reads or buffers without a pause
 
 	restTime  = 300 * time.Millisecond // after this time without a write, a database is idle
-	burstTime = time.Second            // pauses stop if writes fill a memtable in less than this time
+	burstTime = time.Second            // pauses stop if writes reach Options.FlushBytes in less than this time
 )
 
 // load tracks the recent writes to a database, and the callers that wait for its background work. Its times are
@@ -29,7 +29,7 @@ type load struct {
 	hurried   atomic.Int32 // number of callers that wait for a purge or a merge
 	flushing  atomic.Int32 // number of callers that wait for a flush
 
-	memTableBytes int64
+	flushBytes int64
 	// filled is the number of bytes written since the time filledAt. Both are guarded by Database.LockWrites.
 	filled, filledAt int64
 }
@@ -46,7 +46,7 @@ func (l *load) comesFirst() bool { return l.hurried.Load() == 0 && l.now() < l.b
 func (d *Database) NoteWrite(n int64) {
 	l, now := &d.load, d.load.now()
 	l.busyUntil.Store(now + int64(restTime))
-	if l.filled += n; l.filled >= l.memTableBytes {
+	if l.filled += n; l.filled >= l.flushBytes {
 		if now-l.filledAt < int64(burstTime) {
 			l.burstEnd.Store(now + int64(burstTime))
 		}
@@ -119,13 +119,13 @@ func (d *Database) PaceScan(total time.Duration) func(n int) {
 	}
 }
 
-// paceFlush throttles a memtable flush, unless the next memtable is already half full. It reports whether it paused.
+// paceFlush throttles a memtable flush, unless half of the next flush is already waiting. It reports whether it paused.
 func (d *Database) paceFlush() bool {
 	l := &d.load
-	return l.flushing.Load() == 0 && d.Unflushed.Load() < l.memTableBytes*3/2 && d.flushPacer.pace(l, pauseRatio) > 0
+	return l.flushing.Load() == 0 && d.Unflushed.Load() < l.flushBytes*3/2 && d.flushPacer.pace(l, pauseRatio) > 0
 }
 
-// paceMerge throttles a Pebble compaction, and reports whether it paused. The pauses shrink with each memtable flushed
+// paceMerge throttles a Pebble compaction, and reports whether it paused. The pauses shrink with each flush
 // during the current round of compactions, so that compactions keep up with writes. They also shrink with time, so that a
 // large store gets its space back within minutes.
 func (d *Database) paceMerge() bool {

@@ -153,10 +153,10 @@ func (p *purger) pause(worked time.Duration) error {
 const idleWorkRatio = 4
 
 const (
-	busyPause     = 10 * time.Millisecond
-	busyMemTables = 3  // full memtables; Pebble stops writes at four or more
-	busyReadAmp   = 24 // Pebble stops writes at 64 tables in L0
-	maxReadAmp    = 60 // replaces busyReadAmp while compactions lack space
+	busyPause   = 10 * time.Millisecond
+	busyFlushes = 3  // times Options.FlushBytes in memtables; Pebble stops writes at four times or more
+	busyReadAmp = 24 // Pebble stops writes at 64 tables in L0
+	maxReadAmp  = 60 // replaces busyReadAmp while compactions lack space
 )
 
 // engineBusy reports whether Pebble is behind with flushes and compactions. It uses the total size of the memtables.
@@ -169,7 +169,7 @@ func (p *purger) engineBusy() bool {
 		// without that history, so waiting for the compaction could deadlock.
 		readAmp = maxReadAmp
 	}
-	return m.MemTable.Size >= busyMemTables*uint64(p.e.MemTableBytes) || m.ReadAmp() >= readAmp
+	return m.MemTable.Size >= busyFlushes*uint64(p.e.FlushBytes) || m.ReadAmp() >= readAmp
 }
 
 // Purged waits until the history that was compacted before the call is durably deleted. It does not wait for history

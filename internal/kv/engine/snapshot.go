@@ -15,11 +15,11 @@ import (
 // a subdirectory because Pebble must create the directory of a checkpoint itself.
 const SnapshotDB = "db"
 
-// PrepareCheckpoint flushes d while commands are still being applied. On a slow disk, a burst can fill several
-// memtables during one flush, so it repeats the flush a few times until less than one memtable is left.
+// PrepareCheckpoint flushes d while commands are still being applied. On a slow disk, a burst can fill many
+// memtables during one flush, so it repeats the flush a few times until less than Options.FlushBytes is left.
 func (e *Engine) PrepareCheckpoint(d *Database) (err error) {
 	for range 3 {
-		if err = e.FlushPaced(d); err != nil || d.Unflushed.Load() < e.MemTableBytes {
+		if err = e.FlushPaced(d); err != nil || d.Unflushed.Load() < e.FlushBytes {
 			break
 		}
 	}

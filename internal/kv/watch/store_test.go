@@ -24,7 +24,7 @@ type testStore struct {
 
 func newTestStore(t testing.TB) *testStore {
 	t.Helper()
-	e := engine.New(engine.Options{FS: vfs.NewMem(), CacheBytes: 8 << 20, MemTableBytes: 8 << 20, Logger: slog.New(slog.DiscardHandler)})
+	e := engine.New(engine.Options{FS: vfs.NewMem(), CacheBytes: 8 << 20, FlushBytes: 8 << 20, Logger: slog.New(slog.DiscardHandler)})
 	must(t, e.FS.MkdirAll("kv", 0o755))
 	must(t, e.Open("kv", func(*engine.Database) error { return nil }))
 	t.Cleanup(func() { must(t, e.Close()) })

@@ -234,7 +234,7 @@ func (f *Flags) registerStore(set *pflag.FlagSet) {
 		"directory in which snapshots for clients are prepared; fastest with room for three times the data "+
 			"(default: inside the data directory)")
 	config.SizeVar(set, &f.Server.CacheBytes, "cache-bytes", cmdline.CgroupLimit().CacheBytes(128<<20),
-		"how many bytes of the store to cache in memory; the default is at most an eighth of the container's or service's memory limit")
+		"the most bytes of the store to cache in memory; the default is at most an eighth of the container's or service's memory limit")
 	config.SizeVar(set, &l.ResponseBytes, "response-memory-bytes", cmdline.ProcessLimit().ResponseBytes(),
 		"how many bytes large responses may use together until they are sent; further requests for large responses wait; "+
 			"the default is a quarter of the memory limit or of GOMEMLIMIT, if there is one")

@@ -27,7 +27,7 @@ type testStore struct {
 }
 
 func newStore(t *testing.T, keys []string) *testStore {
-	s := &testStore{Store: kv.New(kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20}), t: t}
+	s := &testStore{Store: kv.New(kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, FlushBytes: 1 << 20}), t: t}
 	if _, err := s.Open("/"); err != nil {
 		t.Fatal(err)
 	}

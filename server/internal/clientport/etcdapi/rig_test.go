@@ -150,7 +150,7 @@ func newRig(t testing.TB, change ...func(*Config)) *rig {
 	}
 	tokens := NewTokens(0)
 	tempDir := t.TempDir()
-	store := kv.New(kv.Options{FS: fs, TempDir: tempDir, CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Tokens: tokens})
+	store := kv.New(kv.Options{FS: fs, TempDir: tempDir, CacheBytes: 1 << 20, FlushBytes: 1 << 20, Tokens: tokens})
 	if _, err := store.Open("data"); err != nil {
 		t.Fatal(err)
 	}

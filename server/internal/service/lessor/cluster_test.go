@@ -41,7 +41,7 @@ func story(t *testing.T, tell func(w *world)) {
 		w.muxes, w.stops = map[string]*muster.RequestMux{}, map[string]func(){}
 		w.Cluster = mustertest.New(t, mustertest.Options{
 			Machine: func(string) statemachine.Machine {
-				return kv.New(kv.Options{CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
+				return kv.New(kv.Options{CacheBytes: 1 << 20, FlushBytes: 1 << 20})
 			},
 			Config: func(name string, c *muster.Config) {
 				w.muxes[name] = new(muster.RequestMux)

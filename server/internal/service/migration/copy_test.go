@@ -47,7 +47,7 @@ var errInterrupted = errors.New("interrupted")
 func newFakeNode(t *testing.T) *fakeNode {
 	disk := vfs.NewMem()
 	must(t, disk.MkdirAll("kv", 0o755))
-	n := &fakeNode{t: t, store: kv.New(kv.Options{FS: disk, CacheBytes: 1 << 20, MemTableBytes: 1 << 20, TempDir: t.TempDir()})}
+	n := &fakeNode{t: t, store: kv.New(kv.Options{FS: disk, CacheBytes: 1 << 20, FlushBytes: 1 << 20, TempDir: t.TempDir()})}
 	_, err := n.store.Open("kv")
 	must(t, err)
 	t.Cleanup(func() { n.store.Close() })

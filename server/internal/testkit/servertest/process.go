@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// memTableBytes is small, so that Pebble flushes and compacts with the little data of a test.
-const memTableBytes = 256 << 10
+// flushBytes is small, so that Pebble flushes and compacts with the little data of a test.
+const flushBytes = 256 << 10
 
 // process simulates one run of the server program on a host. Goroutines can't be killed, so killing a process cuts it
 // off from the network, the shared disk and the test's log instead. Its server then shuts down normally, on a disk
@@ -98,7 +98,7 @@ func (p *process) serverConfig() server.Config {
 		d.ClientNetwork = realNetwork{p: p}
 		return cfg
 	}
-	d.ClientNetwork, d.MemTableBytes = p, memTableBytes
+	d.ClientNetwork, d.FlushBytes = p, flushBytes
 	d.WrapStore = func(store statemachine.Machine) statemachine.Machine {
 		if p.host.SmallBuffers {
 			store.(*kv.Store).ShrinkBuffers()

@@ -48,7 +48,7 @@ func newKeyspace(r registers) *keyspace {
 
 // Open implements statemachine.Machine.
 func (k *keyspace) Open(dir string) (uint64, error) {
-	k.store = kv.New(kv.Options{FS: k.files, CacheBytes: 64 << 10, MemTableBytes: 128 << 10})
+	k.store = kv.New(kv.Options{FS: k.files, CacheBytes: 64 << 10, FlushBytes: 128 << 10})
 	if err := k.files.MkdirAll(storeDir, 0o755); err != nil {
 		return 0, err
 	}
