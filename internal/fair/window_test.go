@@ -138,3 +138,31 @@ func TestEachLevelHasItsOwnSpareRoom(t *testing.T) {
 		t.Errorf("attempt %d has failed, and another level has room: %t", taken, ok)
 	}
 }
+
+// A flood delays syncs. If the base time followed at once, the window would grow, and the flood would delay them more.
+func TestBaseTimeRisesOnlyAfterSecondsOfSlowSyncs(t *testing.T) {
+	var w Window
+	now := time.Unix(1, 0)
+	// run proposes a command after each of the syncs, for the given time.
+	run := func(sync, total time.Duration) time.Duration {
+		for end := now.Add(total); now.Before(end); now = now.Add(sync) {
+			var s Share
+			w.Synced(0, sync)
+			w.Take(&s, commandCost, 0, now)
+			w.Release(s)
+		}
+		return w.BaseTime()
+	}
+	const fast, slow = time.Millisecond, 50 * time.Millisecond
+	for _, c := range []struct{ sync, total, want time.Duration }{
+		{fast, time.Second, fast},
+		{slow, basePeriod - slow, fast},
+		{fast, 2 * fast, fast},
+		{slow, 2*basePeriod + 2*slow, slow},
+		{fast, 2 * fast, fast},
+	} {
+		if got := run(c.sync, c.total); got != c.want {
+			t.Fatalf("after %v of syncs of %v, the base time is %v, want %v", c.total, c.sync, got, c.want)
+		}
+	}
+}
