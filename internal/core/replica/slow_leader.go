@@ -6,7 +6,7 @@ import (
 )
 
 // A slow disk on the leader slows down every write, even if the followers' disks are fast. So the leader transfers
-// leadership after maxSlowWrites consecutive slow writes, unless the other disks are just as slow.
+// leadership after maxSlowWrites consecutive slow writes, unless the other members take more than half as long.
 
 const maxSlowWrites = 10
 
@@ -15,6 +15,22 @@ type slowWrites struct {
 	count int    // in a row
 	last  uint64 // tick at which the last of them ended
 	took  uint64 // sum of their durations in ticks
+
+	// The leader times how long the others take to store the log up to probed, which was its last index at the tick
+	// probedAt.
+	probed, probedAt uint64
+}
+
+// timeOthers runs at each tick on a leader. It forgets the slow writes if the other voters are not clearly faster.
+// Among equal disks, the leader's can be the last to finish many times in a row.
+func (t *transfers) timeOthers() {
+	switch s := &t.slowWrites; {
+	case s.count == 0:
+	case t.othersStored(s.probed):
+		s.probed, s.probedAt = t.last, t.tick
+	case 2*(t.tick-s.probedAt)*uint64(s.count) >= s.took:
+		*s = slowWrites{}
+	}
 }
 
 // noteWrite counts a write to the log if it was slow, and hands leadership over after too

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"math/rand/v2"
 	"slices"
 	"testing"
 
@@ -38,6 +39,28 @@ func TestSlowLeader(t *testing.T) {
 		}
 		if !slices.ContainsFunc(slow.seen.events, func(e event.Event) bool { return e.Kind() == "leader_slow" }) {
 			t.Error("no event tells why")
+		}
+	}
+}
+
+// If all disks are alike, the leader's is the last to finish many times in a row by chance. A transfer would only pause
+// the writes.
+func TestSlowLeaderStaysIfAllDisksVary(t *testing.T) {
+	w := newWorld(t, 1, 3, 3)
+	leader, client := w.elect(1), w.follower()
+	random := rand.New(rand.NewPCG(1, 1))
+	for range 5000 {
+		for _, id := range w.ids {
+			if n := w.nodes[id]; n.writing == 0 {
+				n.slow = 3 + random.IntN(2)
+			}
+		}
+		if applied, _ := client.rep.Indexes(); applied == leader.rep.last {
+			client.proposeBytes([]byte("x"))
+			w.settle()
+		}
+		if w.ticks(1); w.leader() != leader {
+			t.Fatalf("the leader has changed:\n%s", w)
 		}
 	}
 }
