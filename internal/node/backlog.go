@@ -47,9 +47,9 @@ const (
 	// floodCost is the estimated processing time of pending commands above which a member counts as flooded. It equals
 	// 600 small commands, or 1.2 MB.
 	floodCost = 12 * time.Millisecond
-	// logBytes is the size of the commands in flight that keeps the log busy: those of the current log write, and those
-	// of the next.
-	logBytes = 2 * replica.MaxAppendBytes
+	// logBytes is the size of the commands in flight that keeps the log busy: those on their way to a follower's disk,
+	// and half as many for its next write.
+	logBytes = replica.MaxAppendBytes * 3 / 2
 	// modestRatio defines a light user: a client or member whose load is at most 1/modestRatio of the competing load.
 	modestRatio = 4
 	// recently is how long the latency target stays low after a command is refused or a light user sends a request.
