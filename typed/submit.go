@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"time"
 
@@ -74,12 +75,24 @@ func (r *Replica[S, C, R]) SubmitAll(ctx context.Context, commands []C) ([]muste
 	return results, err
 }
 
-// A batch of SubmitAll ends at this many commands, or when it has reached this size. Each of its commands needs a slot,
-// whose last outcome all members keep.
+// A batch of SubmitAll ends at maxBatch commands, or when they have reached maxBatchBytes. Each command needs a slot,
+// whose last result all members keep, also in their snapshots. So a batch also has only as many commands as keep the
+// results of the previous one within maxResultBytes, and the first batch is small.
 const (
-	maxBatch      = 4096
-	maxBatchBytes = 4 << 20
+	firstBatch     = 256
+	maxBatch       = 4096
+	maxBatchBytes  = 4 << 20
+	maxResultBytes = 1 << 20
 )
+
+// nextBatchLen returns the most commands of the batch that follows the given one.
+func (r *Replica[S, C, R]) nextBatchLen(batch []submission[R]) int {
+	size := 0
+	for i := range batch {
+		size += len(r.machine.stored(batch[i].outcome))
+	}
+	return min(max(maxResultBytes/(size/len(batch)+1), 1), maxBatch)
+}
 
 // submitBatches submits one batch of commands after another. It returns how many results it has set, and the error that
 // has kept it from submitting the others.
@@ -89,15 +102,21 @@ func (r *Replica[S, C, R]) submitBatches(ctx context.Context, commands []C, resu
 		results[0].Err = err
 		return 1, err
 	}
-	slots := r.addSlots([]*slot{first}, min(len(commands), maxBatch))
-	defer r.releaseSlots(slots...)
-	batch := make([]submission[R], 0, len(slots))
-	for done < len(commands) {
-		var unprepared error
-		batch = batch[:0]
-		for size := 0; size < maxBatchBytes && len(batch) < min(len(slots), len(commands)-done); {
-			e := envelope{kind: kindSession}
-			if unprepared = r.prepare(ctx, slots[len(batch)], &e, &commands[done+len(batch)]); unprepared != nil {
+	slots := []*slot{first}
+	defer func() { r.releaseSlots(slots...) }()
+	var batch []submission[R]
+	for limit := firstBatch; done < len(commands); limit = r.nextBatchLen(batch) {
+		limit = min(limit, len(commands)-done)
+		slots = r.addSlots(slots, limit)
+		batch = slices.Grow(batch[:0], limit)
+		var prepareErr error
+		for size := 0; size < maxBatchBytes && len(batch) < min(len(slots), limit); {
+			e, command := envelope{kind: kindSession}, &commands[done+len(batch)]
+			// Preparing a command may raise the required version for good, so the earlier ones must be applied first.
+			if v := minVersion(command); len(batch) > 0 && v > 0 && v > r.Node().RequiredVersion() {
+				break
+			}
+			if prepareErr = r.prepare(ctx, slots[len(batch)], &e, command); prepareErr != nil {
 				break
 			}
 			batch, size = append(batch, submission[R]{envelope: e}), size+len(e.command)
@@ -106,8 +125,8 @@ func (r *Replica[S, C, R]) submitBatches(ctx context.Context, commands []C, resu
 		if done += n; err != nil {
 			return done, err
 		}
-		if unprepared != nil {
-			results[done].Err = r.explain(unprepared)
+		if prepareErr != nil {
+			results[done].Err = r.explain(prepareErr)
 			return done + 1, results[done].Err
 		}
 	}
@@ -279,8 +298,8 @@ func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, batch []submiss
 		// attempt in order and without a gap, and the machine skips those that it has applied before.
 		rest := batch[applied:]
 		results, timedOut, err := r.attempt(ctx, s, rest, timeout)
-		n, doubtful, resultErr := takeOutcomes(ctx, node, rest, results)
-		applied, unknown = applied+n, max(unknown-n, doubtful)
+		n, mayBeApplied, resultErr := takeOutcomes(ctx, node, rest, results)
+		applied, unknown = applied+n, max(unknown-n, mayBeApplied)
 		if applied == len(batch) {
 			return applied, 0, nil
 		}

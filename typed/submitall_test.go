@@ -4,13 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/mustertest"
+	"github.com/musterhq/muster/statemachine"
 	"github.com/musterhq/muster/typed"
 )
 
@@ -173,6 +178,57 @@ func TestSubmitAllAmongOlderMembers(t *testing.T) {
 		c.wantItems(ctx, commands)
 		if entries := c.Member("n1").Glance().Applied - before; entries > 50 {
 			c.t.Errorf("the commands took %d entries", entries)
+		}
+	})
+}
+
+// A raised version can't be lowered again.
+func TestSkippedCommandDoesNotRaiseTheVersion(t *testing.T) {
+	withCluster(t, typed.Options{}, func(ctx context.Context, c *listCluster) {
+		for _, name := range []string{"n1", "n2", "n3"} {
+			c.versions[name] = 2
+			c.Restart(name)
+			c.Ready(ctx)
+		}
+		got, _ := c.on["n1"].SubmitAll(ctx, []item{item(strings.Repeat("x", 4<<20-16)), "v2 a"})
+		if v := c.Member("n1").RequiredVersion(); !errors.Is(got[1].Err, muster.ErrSkipped) || v != 0 {
+			c.t.Errorf("the second command has ended with %v, and the cluster requires version %d", got[1].Err, v)
+		}
+	})
+}
+
+// All members keep the results of the last batch for retries.
+func TestLargeResultsOfSubmitAllDoNotFillSnapshots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		result := strings.Repeat("r", 4<<10)
+		r, err := typed.New(func(*struct{ N int }, int, typed.Info) (string, error) { return result, nil }, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		machine := r.Machine()
+		c := mustertest.New(t, mustertest.Options{
+			Founders: 1,
+			Machine:  func(string) statemachine.Machine { return machine },
+			Start:    func(m *mustertest.Member) func() { r.Attach(m.Node); return nil },
+		})
+		c.Start()
+		c.Ready(t.Context())
+		if _, err := r.SubmitAll(t.Context(), make([]int, 4096)); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		dir := t.TempDir()
+		if err := machine.Checkpoint(dir); err != nil {
+			t.Fatal(err)
+		}
+		files, _ := filepath.Glob(filepath.Join(dir, "*"))
+		for _, file := range files {
+			if data, err := os.ReadFile(file); err != nil || len(data) > 2<<20 {
+				t.Errorf("%s has %d bytes: %v", file, len(data), err)
+			}
+		}
+		if len(files) == 0 {
+			t.Error("the snapshot has no files")
 		}
 	})
 }
