@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -88,12 +89,13 @@ const maxUnchecked = 256
 
 // ReadAt implements vfs.File.
 func (f checkedFile) ReadAt(b []byte, off int64) (n int, err error) {
+	start := time.Now()
 	err = f.engine.readBlocks(f.name, func() error {
 		n, err = f.readChecked(b, off)
 		return err
 	})
 	if f.engine != nil {
-		f.engine.countTraffic(&f.engine.traffic.read, n)
+		f.engine.countRead(n, time.Since(start))
 	}
 	return n, err
 }

@@ -14,8 +14,8 @@ import (
 //   - It delays a flush while commands are being applied. More memtables fill meanwhile, and Pebble writes them to one
 //     table. So heavy writes to a large store get large flushes, which need fewer merges. Otherwise there are only
 //     two memtables.
-//   - It reserves the part of the cache that exceeds the bytes recently read from disk. So the cache grows while it
-//     misses, and shrinks until it misses again.
+//   - It limits the cache to the bytes recently read from disk, by reserving the rest. So the cache grows while it
+//     misses, and shrinks until it misses again. A slow read counts as many bytes, so a slow disk gets a large cache.
 
 const (
 	// memTablesPerFlush is the number of Pebble's memtables in Options.FlushBytes.
@@ -24,6 +24,9 @@ const (
 	maxFlushDelay = 10 * time.Second
 	// readWindow is the time for which a read from disk enlarges the cache. The effect decays exponentially.
 	readWindow = 8 * time.Second
+	// bytesPerMicrosecond converts the duration of a read to bytes. With it, the cache grows to 128 MiB if reads wait
+	// for the disk for 3 % of the time.
+	bytesPerMicrosecond = 512
 	// minAdjustInterval limits the number of adjustments, because each reads Pebble's metrics.
 	minAdjustInterval = 10 * time.Millisecond
 )
@@ -39,6 +42,11 @@ func (e *Engine) countTraffic(counter *atomic.Int64, n int) {
 	if counter.Add(int64(n)) >= e.adjustBytes() {
 		wait.Notify(e.traffic.wake)
 	}
+}
+
+// countRead counts a read of n bytes from a table or blob file.
+func (e *Engine) countRead(n int, took time.Duration) {
+	e.countTraffic(&e.traffic.read, max(n, int(min(took, time.Second).Microseconds())*bytesPerMicrosecond))
 }
 
 // adjustBytes returns the number of bytes read or written after which the memory is adjusted. A write of that size
@@ -63,8 +71,8 @@ func (e *Engine) adjustMemory(d *Database) {
 			d.flushDelay.skip(flushes + 1)
 		}
 		// Pebble counts the memtables as part of the cache. The last term leaves room for blocks even after the next
-		// memtable is allocated.
-		used := int64(m.Size+m.ZombieSize) + int64(recentReads) + e.FlushBytes/2
+		// memtable is allocated. ZombieSize wraps around if Size includes large batches.
+		used := int64(max(m.Size, m.Size+m.ZombieSize)) + int64(recentReads) + e.FlushBytes/2
 		release()
 		release = e.cache.Reserve(int(max(e.CacheBytes-used, 0)))
 

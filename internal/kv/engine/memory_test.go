@@ -4,11 +4,13 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/musterhq/muster/internal/kv/mvcc"
 )
@@ -19,9 +21,11 @@ const (
 )
 
 // withEngine calls f in virtual time, with an open engine that has a cache of 16 MiB.
-func withEngine(t *testing.T, f func(*Engine, *Database)) {
+func withEngine(t *testing.T, f func(*Engine, *Database)) { withEngineOn(t, vfs.NewMem(), f) }
+
+func withEngineOn(t *testing.T, fs vfs.FS, f func(*Engine, *Database)) {
 	synctest.Test(t, func(t *testing.T) {
-		e := New(Options{FS: vfs.NewMem(), CacheBytes: 16 << 20, FlushBytes: testFlushBytes, Logger: slog.New(slog.DiscardHandler)})
+		e := New(Options{FS: fs, CacheBytes: 16 << 20, FlushBytes: testFlushBytes, Logger: slog.New(slog.DiscardHandler)})
 		must(t, e.FS.MkdirAll("kv", 0o700))
 		must(t, e.Open("kv", func(*Database) error { return nil }))
 		defer func() { must(t, e.Close()) }()
@@ -104,27 +108,72 @@ func TestAwaitedFlushIsNotDelayed(t *testing.T) {
 	})
 }
 
+// readKeys reads random keys that fill has written, and returns the number of cache misses for each read.
+func readKeys(t *testing.T, e *Engine, perSecond, seconds int) float64 {
+	random, before := rand.New(rand.NewPCG(uint64(perSecond), uint64(seconds))), e.cache.Metrics().Misses
+	for range perSecond * seconds {
+		if _, ok, err := Get(e.Live().DB, numberedKey(random.IntN(storedKeys))); !ok {
+			t.Fatalf("a key is missing: %v", err)
+		}
+		time.Sleep(time.Second / time.Duration(perSecond))
+	}
+	return float64(e.cache.Metrics().Misses-before) / float64(perSecond*seconds)
+}
+
+func TestSlowDiskGetsALargeCache(t *testing.T) {
+	var slow atomic.Bool
+	disk := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpFileReadAt && slow.Load() {
+			time.Sleep(5 * time.Millisecond)
+		}
+		return nil
+	}))
+	withEngineOn(t, disk, func(e *Engine, d *Database) {
+		fill(t, e, d)
+		time.Sleep(time.Minute)
+		slow.Store(true)
+		defer slow.Store(false)
+		readKeys(t, e, 20, 120)
+		if missed := readKeys(t, e, 20, 60); missed > 0.1 {
+			t.Errorf("%.0f %% of the reads miss the cache of %d bytes", 100*missed, e.cache.Size())
+		}
+	})
+}
+
+// Pebble keeps a large batch outside the memtables until it is flushed.
+func TestLargeBatchesLeaveRoomInTheCache(t *testing.T) {
+	withEngine(t, func(e *Engine, d *Database) {
+		fill(t, e, d)
+		time.Sleep(time.Minute)
+		for i := range 7 {
+			b := d.DB.NewBatch()
+			must(t, b.Set(numberedKey(storedKeys+i), make([]byte, testFlushBytes/6), nil))
+			d.LockWrites()
+			d.NoteWrite(int64(b.Len()))
+			must(t, d.Write(b))
+			d.UnlockWrites()
+			time.Sleep(20 * time.Millisecond)
+		}
+		before := e.cache.Metrics().Misses
+		for range 20 {
+			_, _, err := Get(d.DB, numberedKey(7))
+			must(t, err)
+		}
+		if misses := e.cache.Metrics().Misses - before; misses > 10 {
+			t.Errorf("20 reads of one key have missed the cache %d times", misses)
+		}
+	})
+}
+
 func TestCacheFollowsTheRateOfReads(t *testing.T) {
 	withEngine(t, func(e *Engine, d *Database) {
 		fill(t, e, d)
-		random := rand.New(rand.NewPCG(1, 1))
-		// read returns the share of reads that missed the cache.
-		read := func(perSecond, seconds int) float64 {
-			before := e.cache.Metrics().Misses
-			for range perSecond * seconds {
-				if _, ok, err := Get(d.DB, numberedKey(random.IntN(storedKeys))); !ok {
-					t.Fatalf("a key is missing: %v", err)
-				}
-				time.Sleep(time.Second / time.Duration(perSecond))
-			}
-			return float64(e.cache.Metrics().Misses-before) / float64(perSecond*seconds)
-		}
 		time.Sleep(time.Minute)
-		if read(5, 120); e.cache.Size() > 2<<20 {
+		if readKeys(t, e, 5, 120); e.cache.Size() > 2<<20 {
 			t.Errorf("few reads: the cache has %d bytes", e.cache.Size())
 		}
-		read(2000, 2)
-		if missed := read(2000, 10); missed > 0.05 {
+		readKeys(t, e, 2000, 2)
+		if missed := readKeys(t, e, 2000, 10); missed > 0.05 {
 			t.Errorf("many reads: %.0f %% miss the cache of %d bytes", 100*missed, e.cache.Size())
 		}
 		if time.Sleep(time.Minute); e.cache.Size() > 1<<20 {
