@@ -45,7 +45,7 @@ const (
 	// cluster is estimated.
 	baseRounds = 4
 	// basePeriod is the time for which the lowest estimate of that latency is kept, at least; see [Window.BaseTime].
-	basePeriod = 2 * time.Second
+	basePeriod = time.Second
 	// maxSlowdown is the largest factor by which commands are assumed to exceed their estimated time; see
 	// [Window.IsSmall].
 	maxSlowdown = 10
@@ -103,8 +103,8 @@ type round struct {
 // Share is the part of a [Window] that one command uses.
 type Share struct {
 	Taken time.Time
-	// Batch says that the share is that of several commands. Their latency is not that of an idle cluster. The caller
-	// sets it before [Window.Measure].
+	// Batch says that the share is that of several commands. A batch's latency is not used to estimate the base time.
+	// The caller sets Batch before [Window.Measure].
 	Batch bool
 
 	of         *time.Duration
@@ -136,7 +136,7 @@ func (w *Window) SyncTime() time.Duration { return min(w.syncs[0], w.syncs[1]) }
 
 // BaseTime returns the estimated latency of one command in an idle cluster; see [Target].
 //
-// It is the lowest estimate of the last few seconds, as the round-trip time is in BBR. A flood also delays syncs and
+// It is the lowest estimate of the last second or two, as the round-trip time is in BBR. A flood also delays syncs and
 // small commands. If each such delay raised the base time, the window would grow, and cause longer delays.
 func (w *Window) BaseTime() time.Duration {
 	base := max(w.base, w.SyncTime())

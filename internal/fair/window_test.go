@@ -52,11 +52,12 @@ func TestWindowShrinksOnlyIfThatShortensTheDelay(t *testing.T) {
 		"a distant quorum":  {100 * time.Millisecond, 10 * time.Microsecond, 18_000, 24_000},
 		"a very slow store": {time.Millisecond, 15 * time.Millisecond, 1, 10},
 	} {
-		// The cluster was fast before, so the window must find the new base time during the flood.
+		// The cluster was fast before, so the window must find the new base time during the flood. That takes up to
+		// twice basePeriod, and the window then doubles in each batch.
 		cl := &cluster{perBatch: time.Millisecond}
 		cl.batch(1)
 		cl.perBatch, cl.perCommand = c.perBatch, c.perCommand
-		for _, batches := range []int{30, 100} {
+		for _, batches := range []int{45, 100} {
 			if got := cl.flood(batches); got < c.least || got > c.most {
 				t.Errorf("%s, after %d batches: the window allows %d commands, want %d to %d", name, batches, got, c.least, c.most)
 			}
@@ -140,7 +141,7 @@ func TestEachLevelHasItsOwnSpareRoom(t *testing.T) {
 }
 
 // A flood delays syncs. If the base time followed at once, the window would grow, and the flood would delay them more.
-func TestBaseTimeRisesOnlyAfterSecondsOfSlowSyncs(t *testing.T) {
+func TestBaseTimeRisesOnlyAfterASecondOfSlowSyncs(t *testing.T) {
 	var w Window
 	now := time.Unix(1, 0)
 	// run proposes a command after each of the syncs, for the given time.
@@ -155,7 +156,7 @@ func TestBaseTimeRisesOnlyAfterSecondsOfSlowSyncs(t *testing.T) {
 	}
 	const fast, slow = time.Millisecond, 50 * time.Millisecond
 	for _, c := range []struct{ sync, total, want time.Duration }{
-		{fast, time.Second, fast},
+		{fast, basePeriod / 2, fast},
 		{slow, basePeriod - slow, fast},
 		{fast, 2 * fast, fast},
 		{slow, 2*basePeriod + 2*slow, slow},
