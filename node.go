@@ -106,7 +106,8 @@ type Outcome[R any] struct {
 // the outcomes are, in this order:
 //
 //   - a nil Err for each command that was applied;
-//   - that error, which is one of those of Propose. [ErrUnknownOutcome] is repeated for each command that may be applied;
+//   - the returned error, for the first command that failed; see Propose. [ErrUnknownOutcome] is repeated for each
+//     command that may be applied;
 //   - [ErrSkipped] for the other commands, which were not applied and will not be.
 func (n *Node) ProposeAll(ctx context.Context, commands [][]byte) ([]Outcome[statemachine.Result], error) {
 	outcomes := make([]Outcome[statemachine.Result], len(commands))

@@ -121,7 +121,7 @@ func (r *Raft) ApplyLog(ctx context.Context, log raft.Log) (result Result, err e
 // ApplyAll is like [Raft.ApplyLog] for many commands, which it applies in order and in one term. It replaces a loop that
 // calls raft's Apply or ApplyLog, and waits for the futures afterwards. It returns an outcome for each command, and the
 // first error in them. The commands after a failed one have raft.ErrLeadershipLost if they may be applied too, and
-// otherwise muster.ErrSkipped.
+// otherwise muster.ErrSkipped. After any error, check the outcomes: earlier commands may have been applied.
 func (r *Raft) ApplyAll(ctx context.Context, logs []raft.Log) (outcomes []muster.Outcome[Result], err error) {
 	if len(logs) == 0 {
 		return nil, nil

@@ -20,8 +20,8 @@ const (
 	maxBatchBytes = 4 << 20
 )
 
-// outcomes says what has happened to a batch. Its first commands were applied, the outcome of the next is unknown, and
-// the others were not applied and will not be.
+// outcomes says what has happened to a batch. It counts the first commands, which were applied, and the following ones
+// whose outcome is unknown. The others were not applied and will not be.
 type outcomes struct{ applied, unknown int }
 
 // Propose replicates a command and returns the result of this member's state machine; see
@@ -33,8 +33,8 @@ func (n *Node) Propose(ctx context.Context, cmd []byte) (statemachine.Result, er
 }
 
 // ProposeSome replicates the first commands of cmds, which must not be empty, as one batch. It takes as many as the
-// cluster can apply promptly, and at least one. It returns the results of those that were applied. After an error, the
-// next unknown commands may be applied, and the others will not be.
+// cluster can apply promptly, and at least one. It returns the results of those that were applied. After an error,
+// unknown is the number of following commands that may still be applied. The others will not be.
 //
 // To keep commands in order, the caller must not propose the next ones before ProposeSome has returned, because the
 // leader can't tell that an earlier batch was lost on its way.

@@ -62,9 +62,9 @@ type reserveState struct {
 	wanted    int64          // bytes of room that they were asked to make
 }
 
-// unaskedBytes returns how much may be written before a check asks the voters again. Other programs may fill their
+// recheckBytes returns how much may be written before a check asks the voters again. Other programs may fill their
 // disks meanwhile, so it is a small part of the allowance. But each request costs a connection and a handshake.
-func (st *reserveState) unaskedBytes() int64 {
+func (st *reserveState) recheckBytes() int64 {
 	return min(max(st.allowance/256, 64<<10), st.allowance/2, 4<<20)
 }
 
@@ -257,7 +257,7 @@ func (r *reserve) check(ctx context.Context) {
 
 	// 2. Ask the voters, unless little was written and all have enough room. That may take a while, and commands could
 	// use up the reserve meanwhile. So if this member has just run short, commands wait for the result.
-	changed := written-last.written > last.unaskedBytes() || connects != last.connects
+	changed := written-last.written > last.recheckBytes() || connects != last.connects
 	if changed || st.wanted > 0 || last.tight || st.own.tight() || st.own.allowance() < last.allowance/2 {
 		if st.own.short() && !last.own.short() {
 			held := *last

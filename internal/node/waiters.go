@@ -15,8 +15,8 @@ import (
 
 // proposal is a batch of commands whose caller waits for the results.
 //
-// The commands that are applied are always the first ones of the batch. So results arrive from the front, while a
-// failure cuts off the back. The proposal is finished when the two meet.
+// Results arrive in order, and a failure also fails all later commands. The proposal is finished when every command has
+// a result or has failed.
 type proposal struct {
 	cmds   [][]byte
 	term   uint64            // the only term in which cmds may be appended; 0: any

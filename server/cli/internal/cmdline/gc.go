@@ -53,7 +53,7 @@ func TuneGC(ctx context.Context) {
 // burstWatch detects the end of a burst of allocations. At a light load, Go would keep the burst's memory for minutes.
 type burstWatch struct {
 	peak  float64   // the highest rate of allocations since the last burst ended
-	again time.Time // when the memory is released a second time; zero if it was
+	again time.Time // when the memory is released a second time; zero if no second release is due
 }
 
 // releaseIsDue reports whether unused memory should be released now. That is when a burst ends, and again when the

@@ -71,7 +71,7 @@ func (*InProcess) stream(ctx context.Context, desc *grpc.StreamDesc,
 // Busy reports whether a unary call is in flight.
 func (p *InProcess) Busy() bool { return p.calls.Load() > 0 }
 
-// Close closes the connection and so ends the calls in flight.
+// Close closes the connection and so ends its calls. A call of [InProcess.Direct] ends only with its context.
 func (p *InProcess) Close() {
 	_ = p.Conn.Close() // it fails only if the connection is closed already
 	_ = p.Listener.Close()
