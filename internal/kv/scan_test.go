@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/internal/kv/etcdsnap"
 	"github.com/musterhq/muster/internal/kv/journal"
+	"github.com/musterhq/muster/internal/testkit/race"
 )
 
 // blobReadsFS records how blob files are read.
@@ -127,6 +128,9 @@ func TestScansOfManyBlobFiles(t *testing.T) {
 
 // A new buffer for each block would cost a third of a hash's CPU time.
 func TestHashReusesItsBuffers(t *testing.T) {
+	if race.Enabled {
+		t.Skip("under the race detector, a sync.Pool drops buffers at random")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		const keys, size = 1000, 20_000
 		d := openDriver(t, Options{FS: vfs.NewMem(), CacheBytes: 1}, withBlobFiles, func(s *Store) { s.engine().NoMerging = true })
