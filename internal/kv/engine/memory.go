@@ -67,7 +67,7 @@ func (e *Engine) adjustMemory(d *Database) {
 		// Large flushes save little in a small store, because its merges are short.
 		metrics := d.DB.Metrics()
 		m := &metrics.MemTable
-		if int64(m.Size) > min(2*e.FlushBytes, LiveBytes(metrics)/2) {
+		if int64(m.Size) > 2*min(e.FlushBytes, LiveBytes(metrics)) {
 			d.flushDelay.skip(flushes + 1)
 		}
 		// Pebble counts the memtables as part of the cache. The last term leaves room for blocks even after the next

@@ -71,7 +71,7 @@ func memTableMemory(d *Database) uint64 {
 func TestMemTablesFollowTheRateOfWrites(t *testing.T) {
 	const count = storedKeys
 	withEngine(t, func(e *Engine, d *Database) {
-		if peak := writeValues(t, d, count/8, 5*time.Millisecond); peak > testFlushBytes*3/4 {
+		if peak := writeValues(t, d, count/16, 5*time.Millisecond); peak > testFlushBytes/2 {
 			t.Errorf("heavy writes to a small store: memtables of %d bytes", peak)
 		}
 		fill(t, e, d)
