@@ -62,12 +62,12 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 			WriteStallBegin: func(pebble.WriteStallBeginInfo) { d.flushPromptly() },
 			FlushBegin:      func(pebble.FlushInfo) { d.flushBegan() },
 			FlushEnd: func(i pebble.FlushInfo) {
-				if i.Err != nil {
-					d.flushDelay.skip(d.load.flushes.Load() + 3) // the retry, and the flush of later batches
-				}
 				d.Flushed.Store(true)
 				d.load.flushes.Add(1) // first, so that Measure notices the subtraction
 				d.subtractFlushed(i)
+				if i.Err != nil {
+					d.flushPromptly() // a caller may be waiting for the retry
+				}
 			},
 		},
 	}
