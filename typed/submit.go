@@ -76,8 +76,8 @@ func (r *Replica[S, C, R]) SubmitAll(ctx context.Context, commands []C) ([]muste
 }
 
 // A batch of SubmitAll ends at maxBatch commands, or when they have reached maxBatchBytes. Each command needs a slot,
-// whose last result all members keep, also in their snapshots. So a batch also has only as many commands as keep the
-// results of the previous one within maxResultBytes, and the first batch is small.
+// whose last result all members keep, also in their snapshots. So the first batch is small, and the size of its results
+// decides how many commands of the next batch fit into maxResultBytes.
 const (
 	firstBatch     = 256
 	maxBatch       = 4096
@@ -112,7 +112,8 @@ func (r *Replica[S, C, R]) submitBatches(ctx context.Context, commands []C, resu
 		var prepareErr error
 		for size := 0; size < maxBatchBytes && len(batch) < min(len(slots), limit); {
 			e, command := envelope{kind: kindSession}, &commands[done+len(batch)]
-			// Preparing a command may raise the required version for good, so the earlier ones must be applied first.
+			// prepare may raise the cluster's required version, which can't be undone. So a command that needs a higher
+			// version begins a new batch, and is prepared only if the earlier commands were applied.
 			if v := minVersion(command); len(batch) > 0 && v > 0 && v > r.Node().RequiredVersion() {
 				break
 			}
@@ -309,7 +310,8 @@ func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, batch []submiss
 		if resultErr != nil {
 			timedOut, err = false, resultErr
 		}
-		// Mark all remaining commands as retries. If the machine refuses one as too late, it must refuse the later ones.
+		// Mark all remaining commands as retries. The state machine refuses a retry that is too old for duplicate
+		// detection, and must then refuse the later commands too.
 		if unknown > 0 || keyed { // another call with the key may be applied meanwhile
 			for i := applied; i < len(batch); i++ {
 				batch[i].retryAfter = next

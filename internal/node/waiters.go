@@ -20,7 +20,7 @@ import (
 type proposal struct {
 	cmds   [][]byte
 	term   uint64            // the only term in which cmds may be appended; 0: any
-	early  bool              // only the last command is awaited, until it is committed; its log index is the result
+	early  bool              // set by Commit, which waits only until the last command is committed, and gets its index
 	traced *timeline.Request // nil if the proposal is not traced
 
 	// Owned by the event loop.
@@ -28,13 +28,13 @@ type proposal struct {
 	canceled bool   // the context ended before the event loop got the proposal
 
 	// Guarded by waiters.mu.
-	next, end uint64 // the commands in [next, end) are neither taken nor failed
+	next, end uint64 // the commands in [next, end) have not reached the applier, and have not failed
 	err       error  // of the command at end
 	unknown   int    // number of commands from end on that may be applied
 
-	// Owned by the goroutine that takes the commands.
+	// Owned by the goroutine that calls Finish: the applier, or the event loop for a call of Commit.
 	results []statemachine.Result
-	lost    int // number of commands that were taken, but have no result
+	lost    int // number of commands for which Finish got an error
 
 	unfinished atomic.Int64  // number of awaited commands that have no result and have not failed
 	done       chan struct{} // receives a value when the proposal is finished
@@ -89,7 +89,7 @@ func (p *proposal) outcomes(results []statemachine.Result) (outcomes, error) {
 	if p.lost > 0 {
 		err = live.ErrUnknownOutcome
 	}
-	// Only the last command of an early proposal is tracked. If a leader has dropped it, the others may be committed.
+	// Commit waits only for its last command. If a leader has dropped that command, the earlier ones may be committed.
 	dropped := err != nil && o.unknown == 0 && p.first != 0 && !errors.Is(err, errGivenUp)
 	if p.early && len(p.cmds) > 1 && dropped {
 		return outcomes{unknown: len(p.cmds)}, fmt.Errorf("%w: the last command has failed: %s", live.ErrUnknownOutcome, err.Error())

@@ -16,8 +16,8 @@ type slowWrites struct {
 	last  uint64 // tick at which the last of them ended
 	took  uint64 // sum of their durations in ticks
 
-	// The leader times how long the others take to store the log up to probed, which was its last index at the tick
-	// probedAt.
+	// probed was the leader's last index at the tick probedAt. timeOthers measures how long the other voters take to
+	// store that entry.
 	probed, probedAt uint64
 }
 

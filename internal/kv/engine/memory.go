@@ -37,7 +37,7 @@ type diskTraffic struct {
 	wake          chan struct{} // has a value if an adjustment is due
 }
 
-// countTraffic adds n to a counter of e.traffic.
+// countTraffic adds n to a counter of e.traffic, and wakes adjustMemory if an adjustment is due.
 func (e *Engine) countTraffic(counter *atomic.Int64, n int) {
 	if counter.Add(int64(n)) >= e.adjustBytes() {
 		wait.Notify(e.traffic.wake)

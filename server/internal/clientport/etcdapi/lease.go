@@ -65,8 +65,8 @@ func (s *leaseService) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest
 	return write[*pb.LeaseRevokeResponse](ctx, s.Server, &pb.LeaseRevokeRequest{ID: r.GetID()})
 }
 
-// LeaseTimeToLive implements etcd's Lease.LeaseTimeToLive. It lists the keys in one pass if the budget has the memory
-// to spare. Otherwise that pass measures the response, and the call waits for its memory.
+// LeaseTimeToLive implements etcd's Lease.LeaseTimeToLive. If the memory budget has room, it reads the keys once.
+// Otherwise the first read only measures the response, and the call waits for that much memory and reads again.
 func (s *leaseService) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
 	var spare spareMemory
 	if r.GetKeys() {
