@@ -81,7 +81,7 @@ func (r *Replica[S, C, R]) SubmitAll(ctx context.Context, commands []C) ([]muste
 const (
 	firstBatch     = 256
 	maxBatch       = 4096
-	maxBatchBytes  = 4 << 20
+	maxBatchBytes  = 1 << 20
 	maxResultBytes = 1 << 20
 )
 

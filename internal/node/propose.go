@@ -9,15 +9,16 @@ import (
 
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/node/live"
+	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/statemachine"
 )
 
 const (
 	// ProposalOverhead is the number of bytes added to each command's size when the pending commands are totalled.
 	ProposalOverhead = 64
-	// maxBatchBytes limits the size of a batch of several commands, including their overhead. A follower forwards a
-	// batch in one message, and other callers wait behind it in the log.
-	maxBatchBytes = 4 << 20
+	// maxBatchBytes limits the size of a batch of several commands, including their overhead. A batch that doesn't fit
+	// into the log's cache would be read back from disk before it is applied.
+	maxBatchBytes = raftlog.DefaultCacheBytes * 3 / 4
 )
 
 // outcomes says what has happened to a batch. It counts the first commands, which were applied, and the following ones

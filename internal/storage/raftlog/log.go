@@ -39,11 +39,15 @@ func (e *CorruptError) Error() string {
 	return fmt.Sprintf("raft log damaged: %s at byte %d: %s", e.File, e.Offset, e.Reason)
 }
 
+// DefaultCacheBytes is large enough for a state machine or follower that lags by a few hundred milliseconds. Older
+// entries come from the OS page cache.
+const DefaultCacheBytes = 2 << 20
+
 // Options configures a [Log]. The zero value is usable.
 type Options struct {
 	FS           fsys.FS // nil: fsys.OS
 	SegmentBytes int64   // size at which a new segment is started; 0: 64 MiB; at most 1 GiB
-	CacheBytes   int64   // memory for the newest entries; 0: 2 MiB
+	CacheBytes   int64   // memory for the newest entries; 0: DefaultCacheBytes
 
 	// Seed varies how much space the log preallocates at a time. Members should use different seeds, so that
 	// they don't all preallocate while appending the same entry.
@@ -76,9 +80,7 @@ func (o Options) withDefaults() Options {
 	}
 	o.SegmentBytes = min(o.SegmentBytes, 1<<30)
 	if o.CacheBytes <= 0 {
-		// The default cache is large enough for a state machine or follower that lags by a few hundred milliseconds.
-		// Older entries come from the OS page cache.
-		o.CacheBytes = 2 << 20
+		o.CacheBytes = DefaultCacheBytes
 	}
 	if o.ReadOnly {
 		o.CacheBytes = math.MaxInt64 // the cache has the only copy of appended entries
