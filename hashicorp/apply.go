@@ -38,8 +38,8 @@ func ApplyLog(ctx context.Context, node *muster.Node, log raft.Log) (_ Result, e
 	return toResult(node.Propose(ctx, Encode(log)))
 }
 
-// ApplyAll is like [ApplyLog] for many commands, which it applies in order. It replaces a loop that calls raft's Apply or
-// ApplyLog, and waits for the futures afterwards. The outcomes and the error are those of [muster.Node.ProposeAll].
+// ApplyAll is like [ApplyLog] for many commands, which it applies in order. Use it in place of a loop that calls raft's
+// Apply or ApplyLog and then waits for the futures. It returns outcomes and an error as [muster.Node.ProposeAll] does.
 func ApplyAll(ctx context.Context, node *muster.Node, logs []raft.Log) ([]muster.Outcome[Result], error) {
 	if len(logs) == 0 {
 		return nil, nil
@@ -62,7 +62,7 @@ func ApplyAll(ctx context.Context, node *muster.Node, logs []raft.Log) ([]muster
 	return outcomes, err
 }
 
-// notApplied returns the outcomes of n commands, the first of which was refused with err.
+// notApplied returns the outcomes of n commands if the first was refused with err and the rest were skipped.
 func notApplied(n int, err error) []muster.Outcome[Result] {
 	outcomes := slices.Repeat([]muster.Outcome[Result]{{Err: muster.ErrSkipped}}, n)
 	outcomes[0].Err = err

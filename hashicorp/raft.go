@@ -15,8 +15,8 @@ import (
 )
 
 // Raft provides the methods of raft.Raft that depend on leadership. As in hashicorp/raft, Apply, ApplyLog, ApplyAll,
-// Barrier and VerifyLeader work only on the leader. They block instead of returning a future. Any goroutine may call them,
-// except that of the FSM.
+// Barrier and VerifyLeader work only on the leader. They block instead of returning a future. Any goroutine may call
+// them, except that of the FSM.
 //
 // They return the errors of hashicorp/raft unwrapped, so comparisons with == keep working:
 //
@@ -118,10 +118,10 @@ func (r *Raft) ApplyLog(ctx context.Context, log raft.Log) (result Result, err e
 	return result, err
 }
 
-// ApplyAll is like [Raft.ApplyLog] for many commands, which it applies in order and in one term. It replaces a loop that
-// calls raft's Apply or ApplyLog, and waits for the futures afterwards. It returns an outcome for each command, and the
-// first error in them. The commands after a failed one have raft.ErrLeadershipLost if they may be applied too, and
-// otherwise muster.ErrSkipped. After any error, check the outcomes: earlier commands may have been applied.
+// ApplyAll is like [Raft.ApplyLog] for many commands, which it applies in order and in one term. Use it in place of a
+// loop that calls raft's Apply or ApplyLog and then waits for the futures. It returns an outcome for each command, and
+// the first error among them. A command after a failed one has the error raft.ErrLeadershipLost if it may be applied,
+// and muster.ErrSkipped otherwise. After any error, check the outcomes: earlier commands may have been applied.
 func (r *Raft) ApplyAll(ctx context.Context, logs []raft.Log) (outcomes []muster.Outcome[Result], err error) {
 	if len(logs) == 0 {
 		return nil, nil
@@ -170,8 +170,8 @@ type barrierKey struct{ node *muster.Node }
 // commands in the log. It writes nothing to the log.
 //
 // The returned context restricts r's Apply, ApplyLog, ApplyAll and VerifyLeader methods to the current term. Use it for
-// a command that depends on a read of the FSM. Otherwise this member could lose and regain leadership after the read, and
-// the command would follow writes that the read did not see. On error, Barrier returns ctx unchanged.
+// a command that depends on a read of the FSM. Otherwise this member could lose and regain leadership after the read,
+// and the command would follow writes that the read did not see. On error, Barrier returns ctx unchanged.
 func (r *Raft) Barrier(ctx context.Context) (context.Context, error) {
 	r.mu.Lock()
 	earlier := maps.Clone(r.inFlight)

@@ -85,7 +85,7 @@ func (s *Server) interceptors() (unaries []grpc.UnaryServerInterceptor, streams 
 
 // newLocks returns the Lock and Election services, which are clients of this server.
 func (s *Server) newLocks() *lockapi.Server {
-	if s.tracer != nil { // only gRPC's own server starts the span of a call
+	if s.tracer != nil { // a direct call would have no span, because only the gRPC server starts one
 		return lockapi.New(s.inProcess.Conn, s.onBehalf)
 	}
 	unaries, _ := s.interceptors()

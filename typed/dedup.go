@@ -21,8 +21,8 @@ const (
 )
 
 // A session detects retries of the commands that one Replica submits without an idempotency key. It has one slot for
-// each command in flight, and the commands of a slot have increasing numbers. A command keeps its slot until it is applied
-// or its call returns, so only the last command of each slot can be retried and must be remembered.
+// each command in flight, and the commands of a slot have increasing numbers. A command keeps its slot until it is
+// applied or its call returns, so only the last command of each slot can be retried and must be remembered.
 type session[R any] struct {
 	lastSeq uint64 // sequence number of the last command
 	slots   []slotRecord[R]

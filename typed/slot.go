@@ -23,7 +23,7 @@ type slot struct {
 	timer           *time.Timer // calls cancel
 	cancel          atomic.Value
 
-	result [1]proposed // memory for the result of an attempt with one command
+	result [1]attemptResult // memory for the result of an attempt with one command
 }
 
 // takeSlot reserves a slot for one call, or returns the error with which the call must fail.
@@ -43,7 +43,8 @@ func (r *Replica[S, C, R]) takeSlot(ctx context.Context) (s *slot, err error) {
 	return s, r.explain(err)
 }
 
-// addSlots reserves more slots, until there are n. It leaves half of all slots to other calls, and doesn't wait.
+// addSlots reserves slots and appends them to slots, until it has n. It stops early if half of maxSlots are in use, to
+// leave the rest to other calls. It never waits.
 func (r *Replica[S, C, R]) addSlots(slots []*slot, n int) []*slot {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -53,8 +54,8 @@ func (r *Replica[S, C, R]) addSlots(slots []*slot, n int) []*slot {
 	return slots
 }
 
-// nextSlot returns the most recently freed slot, so that few slots are in use, or else a new one. The caller must hold
-// r.mu.
+// nextSlot returns the most recently freed slot, or a new one if none is free. That keeps the number of slots small.
+// The caller must hold r.mu.
 func (r *Replica[S, C, R]) nextSlot() (s *slot) {
 	if n := len(r.free); n > 0 {
 		s, r.free = r.free[n-1], r.free[:n-1]
@@ -64,7 +65,7 @@ func (r *Replica[S, C, R]) nextSlot() (s *slot) {
 	return &slot{index: r.slots - 1}
 }
 
-// releaseSlots frees slots, so that the first of them is the next to be taken.
+// releaseSlots frees slots in reverse order, so that slots[0] is reused first.
 func (r *Replica[S, C, R]) releaseSlots(slots ...*slot) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -73,8 +74,8 @@ func (r *Replica[S, C, R]) releaseSlots(slots ...*slot) {
 	}
 }
 
-// checkTimeout reports whether an attempt has failed with err because of its own timeout, and returns the error for
-// the caller, whose context is ctx.
+// checkTimeout reports whether err, the error of an attempt, was caused by the attempt's timeout rather than by the
+// caller's ctx. It also returns the error to give to the caller.
 func (s *slot) checkTimeout(ctx context.Context, err error) (timedOut bool, _ error) {
 	if err == nil || s.limited.Err() == nil || ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 		return false, err

@@ -55,11 +55,11 @@ func (r *Replica[S, C, R]) SubmitOnce(ctx context.Context, key string, command C
 // only after all earlier ones. The call is not atomic, and the commands of other callers may be applied in between. Any
 // number of commands may be passed. They use no idempotency keys, and don't count towards [Options.MaxKeys].
 //
-// A command that was applied doesn't end the call, even if its error is [ErrRejected] or [ErrResultLost]. Any other error
-// of Submit does. The outcomes of the later commands are then [muster.ErrUnknownOutcome] for those that may be applied,
-// and [muster.ErrSkipped] for those that were not applied and will not be.
+// SubmitAll continues after a command that was applied, even if its error is [ErrRejected] or [ErrResultLost]. It stops
+// at any other error that Submit can return. The later commands then have the error [muster.ErrUnknownOutcome] if they
+// may be applied, and [muster.ErrSkipped] if they were not applied and will not be.
 //
-// SubmitAll returns the error that has ended the call, or else the first error in the outcomes.
+// SubmitAll returns the error that stopped it, or else the first error in the outcomes.
 func (r *Replica[S, C, R]) SubmitAll(ctx context.Context, commands []C) ([]muster.Outcome[R], error) {
 	results := make([]muster.Outcome[R], len(commands))
 	if len(commands) == 0 {
@@ -75,9 +75,10 @@ func (r *Replica[S, C, R]) SubmitAll(ctx context.Context, commands []C) ([]muste
 	return results, err
 }
 
-// A batch of SubmitAll ends at maxBatch commands, or when they have reached maxBatchBytes. Each command needs a slot,
-// whose last result all members keep, also in their snapshots. So the first batch is small, and the size of its results
-// decides how many commands of the next batch fit into maxResultBytes.
+// These constants limit the batches of SubmitAll. A batch ends at maxBatch commands, or when its size reaches
+// maxBatchBytes. Each command needs a slot, and all members keep the last result of each slot, in memory and in
+// snapshots. So a batch's results should fit in maxResultBytes. Their size is estimated from the previous batch, and
+// the first batch is small.
 const (
 	firstBatch     = 256
 	maxBatch       = 4096
@@ -85,7 +86,7 @@ const (
 	maxResultBytes = 1 << 20
 )
 
-// nextBatchLen returns the most commands of the batch that follows the given one.
+// nextBatchLen returns the maximum number of commands in the next batch, given the previous batch and its outcomes.
 func (r *Replica[S, C, R]) nextBatchLen(batch []submission[R]) int {
 	size := 0
 	for i := range batch {
@@ -94,8 +95,8 @@ func (r *Replica[S, C, R]) nextBatchLen(batch []submission[R]) int {
 	return min(max(maxResultBytes/(size/len(batch)+1), 1), maxBatch)
 }
 
-// submitBatches submits one batch of commands after another. It returns how many results it has set, and the error that
-// has kept it from submitting the others.
+// submitBatches submits the commands, one batch at a time. It returns how many results it has set, and the error that
+// stopped it, if any.
 func (r *Replica[S, C, R]) submitBatches(ctx context.Context, commands []C, results []muster.Outcome[R]) (done int, err error) {
 	first, err := r.takeSlot(ctx)
 	if err != nil {
@@ -155,7 +156,7 @@ type submission[R any] struct {
 }
 
 // submitBatch replicates prepared commands in order, and returns how many results it has set. After an error, the
-// other commands were not applied and will not be, and no later command may be submitted.
+// commands without a result were not applied and will not be, and the caller must not submit any later command.
 func (r *Replica[S, C, R]) submitBatch(
 	ctx context.Context, s *slot, batch []submission[R], results []muster.Outcome[R],
 ) (n int, err error) {
@@ -190,7 +191,7 @@ func (r *Replica[S, C, R]) submitBatch(
 		}
 	}
 
-	// 3. If this member's state differs, the majority may have other results.
+	// 3. If this member's state differs, the majority may have computed different results.
 	if differs := r.checkState(); differs != nil && applied > 0 {
 		err = unknownOutcome(ctx, differs)
 		for i := range applied {
@@ -272,10 +273,10 @@ func withoutReasons(err error) string {
 	return err.Error()
 }
 
-// propose proposes a batch repeatedly, until this member has applied all its commands, and stores their outcomes. After
-// an error, it returns how many commands were applied, and how many of the next ones may be applied.
+// propose proposes a batch repeatedly, until this member has applied all its commands, and stores their outcomes in
+// batch. After an error, it returns how many commands were applied, and how many after those have an unknown outcome.
 //
-// A command with an idempotency key is alone in its batch. It also counts as applied if another one with that key is.
+// A command with an idempotency key is alone in its batch. It counts as applied if any command with that key is.
 func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, batch []submission[R]) (applied, unknown int, err error) {
 	// Compute a lower bound on the commands' sequence numbers (Info.Seq), to send with retries. If a command with the
 	// same idempotency key was applied before that point, the check below returns its outcome.
@@ -295,8 +296,8 @@ func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, batch []submiss
 	node, timeout, refusals := r.Node(), firstTimeout, 0
 	var pause retryPause
 	for {
-		// Each attempt begins with the first command that isn't known to be applied. The node applies the commands of an
-		// attempt in order and without a gap, and the machine skips those that it has applied before.
+		// Each attempt begins with the first command that isn't known to be applied. The node applies the commands of
+		// an attempt in order and without gaps, and the state machine skips those that it has already applied.
 		rest := batch[applied:]
 		results, timedOut, err := r.attempt(ctx, s, rest, timeout)
 		n, mayBeApplied, resultErr := takeOutcomes(ctx, node, rest, results)
@@ -337,13 +338,13 @@ func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, batch []submiss
 	}
 }
 
-// proposed is what the node returns for one attempt at a command.
-type proposed = muster.Outcome[statemachine.Result]
+// attemptResult is what the node returns for one attempt to propose a command.
+type attemptResult = muster.Outcome[statemachine.Result]
 
 // attempt proposes the commands of a batch once. The results are valid until the next attempt with s.
 func (r *Replica[S, C, R]) attempt(
 	ctx context.Context, s *slot, batch []submission[R], timeout time.Duration,
-) (results []proposed, timedOut bool, err error) {
+) (results []attemptResult, timedOut bool, err error) {
 	node := r.Node()
 	now := unixNano(node.CommandTime(ctx))
 	if c := &batch[0]; c.kind == kindKey {
@@ -370,10 +371,11 @@ func (r *Replica[S, C, R]) attempt(
 
 var errOtherMachine = fmt.Errorf("%w: the attached node has another state machine", muster.ErrUnknownOutcome)
 
-// takeOutcomes stores the results of an attempt in batch. It returns how many commands have an outcome, and how many of
-// the next ones may be applied. It returns an error if the node has applied a command whose result is no outcome.
+// takeOutcomes stores the results of an attempt in batch. It returns how many commands have an outcome, and how many
+// after those may have been applied. It returns an error if the node applied a command, but its outcome can't be
+// determined from the result.
 func takeOutcomes[R any](
-	ctx context.Context, node *muster.Node, batch []submission[R], results []proposed,
+	ctx context.Context, node *muster.Node, batch []submission[R], results []attemptResult,
 ) (n, unknown int, err error) {
 	for ; n < len(batch) && results[n].Err == nil; n++ {
 		result := results[n].Result

@@ -27,7 +27,8 @@ func items(n int) []item {
 	return all
 }
 
-// wantItems checks that all members have applied exactly the given commands among those from items, in order.
+// wantItems checks that all members have applied exactly the commands in want, in order. It ignores commands that don't
+// come from the function items.
 func (c *listCluster) wantItems(ctx context.Context, want []item) {
 	c.t.Helper()
 	for _, name := range c.Running() {
@@ -165,7 +166,7 @@ func TestSubmitAllSaysWhichOutcomesAreUnknown(t *testing.T) {
 	})
 }
 
-// While members run an older version, each result waits for a report in the log. The commands of a batch share one.
+// While members run an older version, each result waits for a report in the log. One report covers a whole batch.
 func TestSubmitAllAmongOlderMembers(t *testing.T) {
 	withCluster(t, typed.Options{}, func(ctx context.Context, c *listCluster) {
 		c.versions["n1"] = 1

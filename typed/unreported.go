@@ -144,7 +144,7 @@ var errNoReport = errors.New("a snapshot has replaced the command before older m
 // may come from an older member that rejected the command.
 func (r *reports) await(ctx context.Context, node *muster.Node, seqs ...uint64) error {
 	reported := make([]<-chan struct{}, len(seqs))
-	for i, seq := range seqs { // ask for all of them first, so that they share a report
+	for i, seq := range seqs { // request all reports before waiting, so that one report can cover them all
 		reported[i] = r.want(seq)
 	}
 	for i, done := range reported {

@@ -68,8 +68,8 @@ func advice[F any](text string) F {
 	})
 }
 
-// function builds a function of type F that calls body with its arguments. Each start of a program builds hundreds of
-// them, so templates are parsed only in body.
+// function builds a function of type F that calls body with its arguments. Hundreds of these functions are built when a
+// program starts, so callers should parse their templates in body, not in advance.
 func function[F any](body func([]reflect.Value) any) F {
 	return reflect.MakeFunc(reflect.TypeFor[F](), func(in []reflect.Value) []reflect.Value {
 		return []reflect.Value{reflect.ValueOf(body(in))}

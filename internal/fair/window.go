@@ -44,7 +44,7 @@ const (
 	// baseRounds is the number of consecutive, lightly loaded measurement rounds from which the latency of an idle
 	// cluster is estimated.
 	baseRounds = 4
-	// basePeriod is the time for which the lowest estimate of that latency is kept, at least; see [Window.BaseTime].
+	// basePeriod is the minimum time for which the lowest estimate of the base time is kept; see [Window.BaseTime].
 	basePeriod = time.Second
 	// maxSlowdown is the largest factor by which commands are assumed to exceed their estimated time; see
 	// [Window.IsSmall].
@@ -85,7 +85,7 @@ type Window struct {
 	lightRounds int
 	syncs       [2]time.Duration // the two latest estimates of the time for a sync
 
-	lowest      [2]time.Duration // the lowest base time of the current basePeriod, and of the one before; 0: none
+	lowest      [2]time.Duration // the lowest base time in the current and the previous basePeriod; 0: none
 	periodStart time.Time
 }
 
@@ -103,8 +103,8 @@ type round struct {
 // Share is the part of a [Window] that one command uses.
 type Share struct {
 	Taken time.Time
-	// Batch says that the share is that of several commands. A batch's latency is not used to estimate the base time.
-	// The caller sets Batch before [Window.Measure].
+	// Batch is true if the share covers several commands. A batch's latency is not used to estimate the base time. The
+	// caller must set Batch before it calls [Window.Measure].
 	Batch bool
 
 	of         *time.Duration
@@ -136,8 +136,9 @@ func (w *Window) SyncTime() time.Duration { return min(w.syncs[0], w.syncs[1]) }
 
 // BaseTime returns the estimated latency of one command in an idle cluster; see [Target].
 //
-// It is the lowest estimate of the last second or two, as the round-trip time is in BBR. A flood also delays syncs and
-// small commands. If each such delay raised the base time, the window would grow, and cause longer delays.
+// Like BBR's round-trip time, it is the minimum of the recent estimates: those of the last one to two seconds. A flood
+// of commands also delays syncs and small commands. If each such delay raised the base time, the window would grow, and
+// cause longer delays.
 func (w *Window) BaseTime() time.Duration {
 	base := max(w.base, w.SyncTime())
 	for _, lowest := range w.lowest {
@@ -146,7 +147,7 @@ func (w *Window) BaseTime() time.Duration {
 	return max(base, w.Distance)
 }
 
-// noteBase updates w.lowest.
+// noteBase records the current estimate of the base time in w.lowest, after starting a new period if one is due.
 func (w *Window) noteBase(now time.Time) {
 	if age := now.Sub(w.periodStart); age >= 2*basePeriod {
 		w.lowest, w.periodStart = [2]time.Duration{}, now
@@ -163,13 +164,13 @@ func (w *Window) HasRoom(t Target) bool {
 	return w.current.load != 0 && w.hasMinimalRoom() || w.used < w.Size(t)
 }
 
-// Size returns the total cost of the commands that may be in flight.
+// Size returns the size of the window: the limit on the total cost of the commands in flight.
 func (w *Window) Size(t Target) time.Duration {
 	if w.current.load == 0 {
 		return max(CostOf(t.Growth, 0), t.Least)
 	}
-	// fitting returns the load that would just meet the latency target, by scaling the load measured in r. The latency of
-	// an idle cluster doesn't grow with the load, so it is subtracted from both the target and the measurement.
+	// fitting returns the load that would just meet the latency target, by scaling the load measured in r. The latency
+	// of an idle cluster doesn't grow with the load, so it is subtracted from both the target and the measurement.
 	fitting := func(r round) float64 {
 		return float64(r.load) * min(float64(w.Time(t)-w.BaseTime())/float64(max(r.took-w.BaseTime(), 1)), float64(t.Growth))
 	}

@@ -140,11 +140,11 @@ func TestEachLevelHasItsOwnSpareRoom(t *testing.T) {
 	}
 }
 
-// A flood delays syncs. If the base time followed at once, the window would grow, and the flood would delay them more.
+// A flood delays syncs. If the base time rose immediately, the window would grow, and the syncs would be delayed more.
 func TestBaseTimeRisesOnlyAfterASecondOfSlowSyncs(t *testing.T) {
 	var w Window
 	now := time.Unix(1, 0)
-	// run proposes a command after each of the syncs, for the given time.
+	// run alternates syncs and proposals for the total time, and returns the resulting base time.
 	run := func(sync, total time.Duration) time.Duration {
 		for end := now.Add(total); now.Before(end); now = now.Add(sync) {
 			var s Share

@@ -17,10 +17,10 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// The checksum covers the key versions in the order of their keys, in which consecutive values come from up to hundreds
-// of blob files. Fetching them in that order would get slower as the store grows. So in a checkpoint, from which a large
-// store is hashed, hashVersions collects many versions, checksums each of them in the order of the files, and then
-// combines the results in the order of the keys.
+// The checksum covers the key versions in key order, in which consecutive values come from up to hundreds of blob
+// files. Fetching them in that order would get slower as the store grows. A large store is hashed from a checkpoint.
+// There, hashVersions collects many versions, checksums each of them in file order, and then combines the results in
+// key order.
 
 // hashVersions adds to h the key versions that can be read at revision rev or before. r is a view of d. The scan is
 // throttled only if ctx comes from [wait.AllowPauses].
@@ -78,7 +78,7 @@ type hashBatch struct {
 	reader    mvcc.Reader                 // used to decode versions
 	parts     []checksumPart              // one for each version, in the order of the keys
 	unfetched map[uint64][]unfetchedValue // by the ID of the blob file, whose values are in the order of the keys
-	keys      []byte                      // of unfetched
+	keys      []byte                      // the keys of the unfetched values, concatenated
 }
 
 // checksumPart is the checksum of some bytes, in a form that can be appended to another checksum.
@@ -91,7 +91,7 @@ type checksumPart struct {
 type unfetchedValue struct {
 	handle   blob.Handle
 	at       mvcc.Revision
-	from, to int32 // of its key in hashBatch.keys
+	from, to int32 // bounds of its key in hashBatch.keys
 	part     int32 // index in hashBatch.parts
 }
 
@@ -112,7 +112,7 @@ func (b *hashBatch) visit(it *pebble.Iterator, isReadable bool) (n int, err erro
 		})
 		b.parts, b.keys = append(b.parts, checksumPart{}), append(b.keys, key...)
 		b.pace(len(key))
-		const unfetchedBytes = 64 // of memory
+		const unfetchedBytes = 64 // memory for one unfetched value
 		return unfetchedBytes, err
 	}
 	c, err := b.reader.Decode(it)

@@ -16,7 +16,7 @@ import (
 type Options struct {
 	FS         vfs.FS       // nil: the file system of the operating system
 	CacheBytes int64        // largest size of the block cache, including the memtables; 0: 128 MiB
-	FlushBytes int64        // usual size of a flush under heavy writes; a memtable has a quarter of it; 0: 8 MiB
+	FlushBytes int64        // usual size of a flush under heavy writes, which is four memtables; 0: 8 MiB
 	Logger     *slog.Logger // nil: warnings and errors go to slog.Default
 	Tokens     Tokens       // stores the tokens of users; nil: don't store them
 

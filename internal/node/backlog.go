@@ -47,8 +47,8 @@ const (
 	// floodCost is the estimated processing time of pending commands above which a member counts as flooded. It equals
 	// 600 small commands, or 1.2 MB.
 	floodCost = 12 * time.Millisecond
-	// logBytes is the size of the commands in flight that keeps the log busy: those on their way to a follower's disk,
-	// and half as many for its next write.
+	// logBytes is the total size of the commands that must be in flight to keep the log busy: the most that can be on
+	// its way to a follower's disk, plus half as much for the follower's next write.
 	logBytes = replica.MaxAppendBytes * 3 / 2
 	// modestRatio defines a light user: a client or member whose load is at most 1/modestRatio of the competing load.
 	modestRatio = 4
@@ -152,8 +152,8 @@ func (b *backlog) noteModest(now time.Time, long time.Duration) {
 	}
 }
 
-// batchLimit returns the highest cost of a batch that a caller with the given context should propose. The batch leaves
-// half of the window to other callers, and more if they are waiting.
+// batchLimit returns the maximum cost of a batch for a caller with the given context. The limit leaves half of the
+// window to other callers, and more if any are waiting.
 func (b *backlog) batchLimit(ctx context.Context) time.Duration {
 	now := time.Now()
 	b.mu.Lock()
@@ -397,7 +397,7 @@ func (b *backlog) distance() (d time.Duration) {
 func (b *backlog) countCommitted(entries []*raftpb.Entry) {
 	var commands, bytes int
 	var origin cluster.NodeID
-	var cost time.Duration // of the latest commands, which are all from origin
+	var cost time.Duration // of the current run of commands from origin
 	for _, e := range entries {
 		_ = member.EachCommand(e, func(id wire.RequestID, cmd []byte) { // the applier reports a corrupt entry
 			commands, bytes = commands+1, bytes+len(cmd)

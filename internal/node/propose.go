@@ -21,8 +21,8 @@ const (
 	maxBatchBytes = raftlog.DefaultCacheBytes * 3 / 4
 )
 
-// outcomes says what has happened to a batch. It counts the first commands, which were applied, and the following ones
-// whose outcome is unknown. The others were not applied and will not be.
+// outcomes counts the commands of a batch by outcome. The applied commands come first, followed by those whose outcome
+// is unknown. The remaining commands were not applied and will not be.
 type outcomes struct{ applied, unknown int }
 
 // Propose replicates a command and returns the result of this member's state machine; see
@@ -33,12 +33,12 @@ func (n *Node) Propose(ctx context.Context, cmd []byte) (statemachine.Result, er
 	return result[0], err
 }
 
-// ProposeSome replicates the first commands of cmds, which must not be empty, as one batch. It takes as many as the
-// cluster can apply promptly, and at least one. It returns the results of those that were applied. After an error,
-// unknown is the number of following commands that may still be applied. The others will not be.
+// ProposeSome replicates a prefix of cmds as one batch; cmds must not be empty. The batch has as many commands as the
+// cluster can apply promptly, and at least one. ProposeSome returns the results of the commands that were applied.
+// After an error, unknown is the number of commands after those that may still be applied. The rest will not be.
 //
-// To keep commands in order, the caller must not propose the next ones before ProposeSome has returned, because the
-// leader can't tell that an earlier batch was lost on its way.
+// To keep commands in order, the caller must not propose the next batch before ProposeSome has returned, because the
+// leader can't detect that an earlier batch was lost in transit.
 func (n *Node) ProposeSome(ctx context.Context, cmds [][]byte) (results []statemachine.Result, unknown int, err error) {
 	results = make([]statemachine.Result, n.batchLen(ctx, cmds))
 	o, err := n.replicate(ctx, cmds[:len(results)], results, false)
@@ -60,8 +60,8 @@ func (n *Node) Commit(ctx context.Context, cmds ...[]byte) (uint64, error) {
 	return index, err
 }
 
-// batchLen returns how many of the commands the next batch takes. The batch is small enough that it isn't refused where
-// single commands would be accepted.
+// batchLen returns how many of cmds go into the next batch. It keeps the batch small enough to be accepted whenever its
+// commands would be accepted one by one.
 func (n *Node) batchLen(ctx context.Context, cmds [][]byte) int {
 	limit := min(maxBatchBytes, (n.cfg.MaxPendingBytes-n.pending.Load())/4, n.reserve.batchLimit())
 	maxCost := n.backlog.batchLimit(ctx)
@@ -117,9 +117,12 @@ func (n *Node) admit(ctx context.Context, client *fair.Request, size int64) (cou
 	return 0, err
 }
 
-// replicate proposes a batch, and stores the results of its commands. If early is true, as for Commit, the only result
-// is the log index of the last command. The error is that of the first command without a result.
-func (n *Node) replicate(ctx context.Context, cmds [][]byte, results []statemachine.Result, early bool) (outcomes, error) {
+// replicate proposes a batch, and stores the result of each command in results. If commitOnly is true, it waits only
+// until the batch is committed, and the only result is the log index of the last command. It returns the error of the
+// first command without a result.
+func (n *Node) replicate(
+	ctx context.Context, cmds [][]byte, results []statemachine.Result, commitOnly bool,
+) (outcomes, error) {
 	size, err := n.checkCommands(ctx, cmds)
 	if err != nil {
 		return outcomes{}, err
@@ -128,7 +131,8 @@ func (n *Node) replicate(ctx context.Context, cmds [][]byte, results []statemach
 	if client == nil { // the server limits the memory of its clients' requests before it receives them
 		size := int64(size + len(cmds)*ProposalOverhead)
 		defer n.pending.Add(-size)
-		if n.pending.Add(size) > n.cfg.MaxPendingBytes && !early { // Commit is exempt: waiting proposals may use up the limit
+		// Commit is exempt from the limit, because waiting proposals may have used it up.
+		if n.pending.Add(size) > n.cfg.MaxPendingBytes && !commitOnly {
 			return outcomes{}, live.ErrOverloaded
 		}
 	}
@@ -141,15 +145,15 @@ func (n *Node) replicate(ctx context.Context, cmds [][]byte, results []statemach
 	term, _ := ctx.Value(termKey{n}).(uint64)
 	for {
 		var share fair.Share
-		if !early {
+		if !commitOnly {
 			if err := n.backlog.admit(ctx, client, len(cmds), size, &share); err != nil {
 				return outcomes{}, err
 			}
 			share.Batch = len(cmds) > 1
 		}
-		o, err := n.proposeOnce(ctx, term, cmds, results, early)
+		o, err := n.proposeOnce(ctx, term, cmds, results, commitOnly)
 		switch {
-		case early:
+		case commitOnly:
 		case o.unknown > 0:
 			n.releaseWhenApplied(client, share, err)
 		default:
@@ -197,14 +201,14 @@ func (n *Node) releaseWhenApplied(client *fair.Request, share fair.Share, err er
 
 // proposeOnce proposes a batch that has passed admission control, and waits for the results.
 func (n *Node) proposeOnce(
-	ctx context.Context, term uint64, cmds [][]byte, results []statemachine.Result, early bool,
+	ctx context.Context, term uint64, cmds [][]byte, results []statemachine.Result, commitOnly bool,
 ) (outcomes, error) {
 	p, ok := n.spareProposals.Get().(*proposal)
 	if !ok {
 		p = &proposal{done: make(chan struct{}, 1)}
 	}
 	p.cmds, p.results = append(p.oneCmd[:0], cmds...), slices.Grow(p.oneResult[:0], len(results))
-	p.term, p.early, p.traced = term, early, n.tracer.request(ctx)
+	p.term, p.commitOnly, p.traced = term, commitOnly, n.tracer.request(ctx)
 	if !n.in.put(func(in *inputs) { in.proposals = append(in.proposals, p) }) {
 		return outcomes{}, n.live.StoppedErr()
 	}
@@ -212,15 +216,15 @@ func (n *Node) proposeOnce(
 	// blocks them.
 	if n.callbacks.awaitRequest(ctx, p.done) {
 		o, err := p.outcomes(results)
-		*p = proposal{done: p.done} // nobody uses a finished proposal
+		*p = proposal{done: p.done} // no other goroutine uses a finished proposal
 		n.spareProposals.Put(p)
 		return o, err
 	}
 	// Don't return p to the pool. The event loop or the applier may still use p, and its late result would reach
 	// another caller.
 	//
-	// Only the event loop knows whether the commands have left this node, so wait for its verdict. Without a verdict
-	// the outcome is unknown.
+	// Only the event loop knows whether the commands have left this node, so wait for it to finish p. If it doesn't do
+	// so in time, the outcome is unknown.
 	var timeout time.Duration
 	if n.ended.Err() == nil {
 		n.call(func() { n.cancelProposal(p) })
@@ -262,7 +266,7 @@ func (n *Node) propose(ps []*proposal) {
 		default:
 			p.first = n.m.Propose(p.cmds...)
 		}
-		if p.early {
+		if p.commitOnly {
 			n.preview.expectCommit(p.first, p.first+uint64(len(p.cmds))-1)
 		}
 	}
@@ -279,11 +283,11 @@ func (n *Node) propose(ps []*proposal) {
 // cancelProposal finishes a proposal whose context has ended. It is called on the event loop.
 func (n *Node) cancelProposal(p *proposal) {
 	if p.first == 0 {
-		p.canceled = true // propose has not got p yet and will finish it, or p is finished already
+		p.canceled = true // either propose will finish p when it receives it, or p is already finished
 		return
 	}
-	// Canceling succeeds only if the replica has not yet proposed or forwarded the commands. Otherwise they may still be
-	// applied.
+	// Canceling succeeds only if the replica has not yet proposed or forwarded the commands. Otherwise they may still
+	// be applied.
 	err := live.ErrUnknownOutcome
 	if n.m.CancelProposal(p.first) {
 		err = errGivenUp

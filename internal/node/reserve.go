@@ -62,8 +62,9 @@ type reserveState struct {
 	wanted    int64          // bytes of room that they were asked to make
 }
 
-// recheckBytes returns how much may be written before a check asks the voters again. Other programs may fill their
-// disks meanwhile, so it is a small part of the allowance. But each request costs a connection and a handshake.
+// recheckBytes returns how many bytes may be written before the voters are asked for their free space again. The limit
+// is a small part of the allowance, because other programs may fill the voters' disks meanwhile. It has a lower bound
+// because each request costs a connection and a handshake.
 func (st *reserveState) recheckBytes() int64 {
 	return min(max(st.allowance/256, 64<<10), st.allowance/2, 4<<20)
 }
@@ -158,8 +159,8 @@ func (r *reserve) admit(ctx context.Context, client *fair.Request, size int64) (
 	}
 }
 
-// batchLimit returns the size in bytes up to which commands may be admitted together. Near the reserve, they are
-// admitted one by one.
+// batchLimit returns the maximum size of a batch in bytes. The limit shrinks with the spare disk space, so commands are
+// admitted one by one when little more than the reserve is left.
 func (r *reserve) batchLimit() int64 {
 	st := r.state.Load()
 	if st == nil {

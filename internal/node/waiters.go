@@ -18,19 +18,19 @@ import (
 // Results arrive in order, and a failure also fails all later commands. The proposal is finished when every command has
 // a result or has failed.
 type proposal struct {
-	cmds   [][]byte
-	term   uint64            // the only term in which cmds may be appended; 0: any
-	early  bool              // set by Commit, which waits only until the last command is committed, and gets its index
-	traced *timeline.Request // nil if the proposal is not traced
+	cmds       [][]byte
+	term       uint64            // the only term in which cmds may be appended; 0: any
+	commitOnly bool              // set by Commit: wait only for the last command's commit, and return its index
+	traced     *timeline.Request // nil if the proposal is not traced
 
 	// Owned by the event loop.
 	first    uint64 // sequence number of the first command; 0: not proposed
-	canceled bool   // the context ended before the event loop got the proposal
+	canceled bool   // the context ended before the event loop received the proposal
 
 	// Guarded by waiters.mu.
 	next, end uint64 // the commands in [next, end) have not reached the applier, and have not failed
-	err       error  // of the command at end
-	unknown   int    // number of commands from end on that may be applied
+	err       error  // error of the command whose sequence number is end
+	unknown   int    // number of commands, starting at end, whose outcome is unknown
 
 	// Owned by the goroutine that calls Finish: the applier, or the event loop for a call of Commit.
 	results []statemachine.Result
@@ -44,8 +44,8 @@ type proposal struct {
 	oneResult [1]statemachine.Result
 }
 
-// Finish implements member.Waiter. It must be called once for each command that [waiters.take] has returned p for, in
-// the same order. An error means that the outcome is unknown.
+// Finish implements member.Waiter. It must be called once each time [waiters.take] returns p, in the order of the
+// commands. An error means that the outcome is unknown.
 func (p *proposal) Finish(r statemachine.Result, err error) {
 	if err == nil {
 		p.results = append(p.results, r)
@@ -55,7 +55,8 @@ func (p *proposal) Finish(r statemachine.Result, err error) {
 	p.finish(1)
 }
 
-// finish counts commands as finished, and wakes the caller after the last. p must not be used afterwards.
+// finish counts the given number of commands as finished, and wakes the caller if none remain. p must not be used
+// afterwards.
 func (p *proposal) finish(commands uint64) {
 	if p.unfinished.Add(-int64(commands)) == 0 {
 		p.done <- struct{}{}
@@ -83,21 +84,23 @@ func (p *proposal) finishesWithin(timeout time.Duration) bool {
 	}
 }
 
-// outcomes copies the results of a finished proposal, and returns the error of the first command without a result.
+// outcomes copies the results of a finished proposal into results. It returns the counts of applied and unknown
+// commands, and the error of the first command without a result.
 func (p *proposal) outcomes(results []statemachine.Result) (outcomes, error) {
 	o, err := outcomes{copy(results, p.results), p.lost + p.unknown}, p.err
 	if p.lost > 0 {
 		err = live.ErrUnknownOutcome
 	}
-	// Commit waits only for its last command. If a leader has dropped that command, the earlier ones may be committed.
+	// Commit waits only for its last command. If a leader has dropped that command, the earlier ones may still be
+	// committed, so the outcome of the batch is unknown.
 	dropped := err != nil && o.unknown == 0 && p.first != 0 && !errors.Is(err, errGivenUp)
-	if p.early && len(p.cmds) > 1 && dropped {
+	if p.commitOnly && len(p.cmds) > 1 && dropped {
 		return outcomes{unknown: len(p.cmds)}, fmt.Errorf("%w: the last command has failed: %s", live.ErrUnknownOutcome, err.Error())
 	}
 	return o, err
 }
 
-// waiters holds the proposals of this node that await a command.
+// waiters holds this node's proposals that are waiting for the result of at least one command.
 type waiters struct {
 	mu   sync.Mutex
 	list []*proposal // in the order of their sequence numbers, which is also the order in which they are applied
@@ -111,7 +114,7 @@ func (w *waiters) add(ps []*proposal) {
 		if p.first == 0 {
 			continue
 		}
-		if p.next, p.end = p.first, p.first+uint64(len(p.cmds)); p.early {
+		if p.next, p.end = p.first, p.first+uint64(len(p.cmds)); p.commitOnly {
 			p.next = p.end - 1
 		}
 		p.unfinished.Store(int64(p.end - p.next))
@@ -125,14 +128,14 @@ func (w *waiters) count() int {
 	return len(w.list)
 }
 
-// awaits reports whether a proposal awaits the command with the given number.
+// awaits reports whether a proposal is waiting for the command with sequence number seq.
 func (w *waiters) awaits(seq uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.find(seq) >= 0
 }
 
-// find returns the position of the proposal that awaits a command, or -1. The caller must hold w.mu.
+// find returns the index in w.list of the proposal that is waiting for command seq, or -1. The caller must hold w.mu.
 func (w *waiters) find(seq uint64) int {
 	i := 0
 	if len(w.list) > 0 && w.list[0].end <= seq {
@@ -144,8 +147,9 @@ func (w *waiters) find(seq uint64) int {
 	return i
 }
 
-// take returns the proposal that awaits the command with the given number, or nil if there is none. The caller must
-// pass the command's result to [proposal.Finish].
+// take returns the proposal that is waiting for command seq, or nil if there is none. The caller must pass the
+// command's result to [proposal.Finish]. If an earlier command of the batch was skipped, it may be in a snapshot, so
+// take fails the rest of the batch with errInSnapshot and returns nil.
 func (w *waiters) take(seq uint64) *proposal {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -163,7 +167,7 @@ func (w *waiters) take(seq uint64) *proposal {
 	return p
 }
 
-// fail ends the wait for the command with the given number, and for the later commands of its batch.
+// fail fails command seq and the later commands of its batch with err.
 func (w *waiters) fail(seq uint64, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -172,7 +176,7 @@ func (w *waiters) fail(seq uint64, err error) {
 	}
 }
 
-// failAll ends the wait for all commands that p still awaits.
+// failAll fails all commands for which p is still waiting.
 func (w *waiters) failAll(p *proposal, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -181,7 +185,7 @@ func (w *waiters) failAll(p *proposal, err error) {
 	}
 }
 
-// drain ends the wait for all commands.
+// drain fails the remaining commands of all proposals.
 func (w *waiters) drain(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -190,7 +194,7 @@ func (w *waiters) drain(err error) {
 	}
 }
 
-// failAt fails the commands of w.list[i] from seq on. The caller must hold w.mu.
+// failAt fails command seq and the later commands of w.list[i]. The caller must hold w.mu.
 func (w *waiters) failAt(i int, seq uint64, err error) {
 	p := w.list[i]
 	failed := p.end - seq
@@ -203,8 +207,8 @@ func (w *waiters) failAt(i int, seq uint64, err error) {
 	p.finish(failed)
 }
 
-// removeIfDone removes w.list[i] if it awaits no more commands. That is usually the first proposal, so it moves the
-// earlier ones. The caller must hold w.mu.
+// removeIfDone removes w.list[i] if it is waiting for no more commands. i is usually 0, so removeIfDone closes the gap
+// by shifting the earlier proposals, not the later ones. The caller must hold w.mu.
 func (w *waiters) removeIfDone(i int) {
 	if p := w.list[i]; p.next < p.end {
 		return

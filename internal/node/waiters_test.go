@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// The applier and the event loop report on the commands of a batch independently, and so in any order.
+// The applier and the event loop report the outcomes of a batch independently, so the reports may arrive in any order.
 func TestOutcomesOfABatch(t *testing.T) {
 	type step struct {
 		seq uint64
@@ -16,10 +16,10 @@ func TestOutcomesOfABatch(t *testing.T) {
 	}
 	unknown := live.ErrUnknownOutcome
 	for name, c := range map[string]struct {
-		early bool
-		steps []step
-		want  outcomes
-		err   error
+		commitOnly bool
+		steps      []step
+		want       outcomes
+		err        error
 	}{
 		"applied":              {false, []step{{10, nil}, {11, nil}, {12, nil}}, outcomes{3, 0}, nil},
 		"dropped":              {false, []step{{10, errRejected}}, outcomes{0, 0}, errRejected},
@@ -29,13 +29,18 @@ func TestOutcomesOfABatch(t *testing.T) {
 		"unknown twice":        {false, []step{{12, unknown}, {10, unknown}}, outcomes{0, 3}, unknown},
 		"dropped after all":    {false, []step{{12, unknown}, {10, errRejected}}, outcomes{0, 0}, errRejected},
 		"first in a snapshot":  {false, []step{{11, nil}}, outcomes{0, 3}, unknown},
-		"early":                {true, []step{{10, nil}, {12, nil}}, outcomes{1, 0}, nil},
-		"early, last dropped":  {true, []step{{12, errRejected}}, outcomes{0, 3}, unknown},
-		"early, all withdrawn": {true, []step{{12, errGivenUp}}, outcomes{0, 0}, errGivenUp},
+		"commit":               {true, []step{{10, nil}, {12, nil}}, outcomes{1, 0}, nil},
+		"commit, last dropped": {true, []step{{12, errRejected}}, outcomes{0, 3}, unknown},
+		"commit, all canceled": {true, []step{{12, errGivenUp}}, outcomes{0, 0}, errGivenUp},
 	} {
 		var w waiters
 		batch := func(first uint64) *proposal {
-			return &proposal{cmds: make([][]byte, 3), first: first, early: c.early, done: make(chan struct{}, 1)}
+			return &proposal{
+				cmds:       make([][]byte, 3),
+				first:      first,
+				commitOnly: c.commitOnly,
+				done:       make(chan struct{}, 1),
+			}
 		}
 		p := batch(10)
 		w.add([]*proposal{batch(7), p, batch(13)})

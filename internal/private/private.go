@@ -48,11 +48,11 @@ func (n Node) ReadAhead(ctx context.Context) (uint64, error) {
 // The result of the state machine is discarded. If the leader changes meanwhile, Commit may return
 // [muster.ErrUnknownOutcome] before ctx ends.
 //
-// Several commands are committed in order, as one batch, and the index is that of the last. After ErrUnknownOutcome,
-// any number of the first ones may be applied. After another error, none is.
+// Several commands are committed in order, as one batch, and Commit returns the index of the last. After
+// ErrUnknownOutcome, any prefix of the commands may be applied. After any other error, none is applied.
 //
-// Unlike a proposal, the commands are not delayed while the state machine is behind, and [muster.Config.MaxPendingBytes]
-// doesn't apply to them. So the caller must limit how many commands it commits.
+// Unlike a proposal, the commands are not delayed while the state machine is behind, and
+// [muster.Config.MaxPendingBytes] doesn't apply to them. So the caller must limit how many commands it commits.
 func (n Node) Commit(ctx context.Context, commands ...[]byte) (index uint64, err error) {
 	index, err = n.node().Commit(ctx, commands...)
 	return index, n.Explain(err)

@@ -13,7 +13,7 @@ const NoTimeout = time.Duration(math.MaxInt64)
 // Changes lets goroutines wait for a condition without polling. The zero value is ready for use.
 type Changes struct {
 	mu      sync.Mutex
-	waiters map[chan struct{}]func() bool // the condition at which each channel is closed
+	waiters map[chan struct{}]func() bool // each channel is closed when its condition holds
 }
 
 // Notify wakes the callers of Await whose condition holds now. Call it after each change of anything

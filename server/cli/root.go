@@ -78,8 +78,8 @@ func commandGroups() []commandGroup {
 	}
 }
 
-// rootCommand returns the command `muster`, for running args. If they begin with the name of a subcommand, it has only
-// that one. Building all of them would slow down each command, and take a fifth of an idle member's heap.
+// rootCommand returns the `muster` command that will run args. If args begin with the name of a subcommand, only that
+// subcommand is built. Building all of them would slow down each run, and take a fifth of an idle member's heap.
 func rootCommand(p *cmdline.Process, args ...string) *cobra.Command {
 	root, groups := emptyRoot(), commandGroups()
 	defer eachCommand(root, declareChanges)

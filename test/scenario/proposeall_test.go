@@ -116,7 +116,7 @@ func slowJournals(perCommand time.Duration) mustertest.Options {
 	}}
 }
 
-// Nothing can overtake a command in the log, so a long call must not put much work there.
+// Commands in the log can't be overtaken, so a long call of ProposeAll must keep only a few of them there at a time.
 func TestProposeAllLeavesRoomForOtherCallers(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := startCluster(t, slowJournals(time.Millisecond))

@@ -127,7 +127,7 @@ func (r *Replica) Tick() {
 	r.workers.watch()
 	if r.termStart > 0 {
 		r.transfers.handOverIfStalled()
-		r.transfers.timeOthers()
+		r.transfers.timeOtherVoters()
 	}
 	r.watchLeader()
 	r.doubts.watch()

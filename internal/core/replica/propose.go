@@ -36,8 +36,8 @@ type proposal struct {
 	follows bool // the command belongs to the same batch as the one with the previous number
 }
 
-// Propose queues a batch of at least one command, and returns the number of the first. The others have the following
-// numbers. The caller must not change the commands afterwards, and they must fit into one message.
+// Propose queues a batch of at least one command, and returns the sequence number of the first. The others are numbered
+// consecutively. The caller must not change the commands afterwards, and they must fit into one message.
 //
 // A command of a batch is committed only if all earlier ones are. That holds because only one leader gets the batch, in
 // one piece and in one term, and appends it in order.
@@ -95,7 +95,8 @@ func (p *proposals) cancel(first uint64) bool {
 	return true
 }
 
-// batchEnd returns the first position in p.waiting, from i on, that doesn't continue a batch.
+// batchEnd returns the index of the first command in p.waiting, at or after i, that starts a new batch. If there is
+// none, it returns len(p.waiting).
 func (p *proposals) batchEnd(i int) int {
 	for i < len(p.waiting) && p.waiting[i].follows {
 		i++
@@ -298,7 +299,8 @@ func (p *proposals) forward() {
 // markInFlight dequeues the first n commands once they have been proposed or forwarded. Commands that originated on
 // this member are recorded as in flight.
 func (p *proposals) markInFlight(n int) {
-	// If an entry ends within a batch, the rest must not be forwarded to a later leader, which may lack that entry.
+	// If the entry holds only part of a batch, fence the rest of the batch. The rest must not be forwarded to a later
+	// leader, which may lack this entry.
 	for i := range p.waiting[n:p.batchEnd(n)] {
 		p.waiting[n+i].fenced = true
 	}

@@ -16,14 +16,15 @@ type slowWrites struct {
 	last  uint64 // tick at which the last of them ended
 	took  uint64 // sum of their durations in ticks
 
-	// probed was the leader's last index at the tick probedAt. timeOthers measures how long the other voters take to
-	// store that entry.
+	// probed is the index that was the leader's last at tick probedAt. timeOtherVoters measures how long the other
+	// voters take to store that entry.
 	probed, probedAt uint64
 }
 
-// timeOthers runs at each tick on a leader. It forgets the slow writes if the other voters are not clearly faster.
-// Among equal disks, the leader's can be the last to finish many times in a row.
-func (t *transfers) timeOthers() {
+// timeOtherVoters resets the count of slow writes unless the other voters store entries in less than half the leader's
+// time. Even if all disks are equally fast, the leader's can finish last many times in a row. A leader calls
+// timeOtherVoters at each tick.
+func (t *transfers) timeOtherVoters() {
 	switch s := &t.slowWrites; {
 	case s.count == 0:
 	case t.othersStored(s.probed):

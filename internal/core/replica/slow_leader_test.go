@@ -43,8 +43,8 @@ func TestSlowLeader(t *testing.T) {
 	}
 }
 
-// If all disks are alike, the leader's is the last to finish many times in a row by chance. A transfer would only pause
-// the writes.
+// Even if all disks are equally fast, the leader's can finish last many times in a row by chance. A leadership transfer
+// would then only pause the writes.
 func TestSlowLeaderStaysIfAllDisksVary(t *testing.T) {
 	w := newWorld(t, 1, 3, 3)
 	leader, client := w.elect(1), w.follower()

@@ -79,8 +79,8 @@ type blobReader struct {
 	buffers  block.BufferPool // without it, Pebble allocates memory for each block
 }
 
-// maxBlobBuffers is how many buffers a blobReader uses at once: an index block and a block of values for each of the five
-// files that its fetcher keeps open, and one compressed block.
+// maxBlobBuffers is how many buffers a blobReader uses at once: an index block and a block of values for each of the
+// five files that its fetcher keeps open, and one compressed block.
 const maxBlobBuffers = 2*5 + 1
 
 // newBlobReader returns a reader for the database in dir, which has the manifest m. The caller must close it.

@@ -8,17 +8,18 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// This file makes the memory of the memtables and the block cache follow the load. Pebble fixes their sizes when it
-// opens a database, so the engine gives it small memtables and a cache of the largest size, and then does two things:
+// This file adapts the memory use of the memtables and the block cache to the load. Pebble fixes their sizes when it
+// opens a database, so the engine configures small memtables and a cache of the maximum size, and then does two things:
 //
 //   - It delays a flush while commands are being applied. More memtables fill meanwhile, and Pebble writes them to one
-//     table. So heavy writes to a large store get large flushes, which need fewer merges. Otherwise there are only
-//     two memtables.
-//   - It limits the cache to the bytes recently read from disk, by reserving the rest. So the cache grows while it
-//     misses, and shrinks until it misses again. A slow read counts as many bytes, so a slow disk gets a large cache.
+//     table. So heavy writes to a large store cause large flushes, which need fewer merges. Under any other load, there
+//     are only two memtables.
+//   - It limits the cache to the number of bytes recently read from disk, by reserving the rest of its capacity. So the
+//     cache grows while reads miss it, and otherwise shrinks until they miss again. A slow read is counted as a large
+//     one, so a slow disk gets a large cache.
 
 const (
-	// memTablesPerFlush is the number of Pebble's memtables in Options.FlushBytes.
+	// memTablesPerFlush is Options.FlushBytes divided by the size of one memtable.
 	memTablesPerFlush = 4
 	// maxFlushDelay is the longest time for which a flush is delayed.
 	maxFlushDelay = 10 * time.Second
@@ -27,7 +28,7 @@ const (
 	// bytesPerMicrosecond converts the duration of a read to bytes. With it, the cache grows to 128 MiB if reads wait
 	// for the disk for 3 % of the time.
 	bytesPerMicrosecond = 512
-	// minAdjustInterval limits the number of adjustments, because each reads Pebble's metrics.
+	// minAdjustInterval limits the rate of adjustments, because each one reads Pebble's metrics.
 	minAdjustInterval = 10 * time.Millisecond
 )
 
@@ -39,7 +40,7 @@ type diskTraffic struct {
 
 // countTraffic adds n to a counter of e.traffic, and wakes adjustMemory if an adjustment is due.
 func (e *Engine) countTraffic(counter *atomic.Int64, n int) {
-	if counter.Add(int64(n)) >= e.adjustBytes() {
+	if counter.Add(int64(n)) >= e.adjustThreshold() {
 		wait.Notify(e.traffic.wake)
 	}
 }
@@ -49,11 +50,11 @@ func (e *Engine) countRead(n int, took time.Duration) {
 	e.countTraffic(&e.traffic.read, max(n, int(min(took, time.Second).Microseconds())*bytesPerMicrosecond))
 }
 
-// adjustBytes returns the number of bytes read or written after which the memory is adjusted. A write of that size
-// fills at most one memtable.
-func (e *Engine) adjustBytes() int64 { return e.FlushBytes / memTablesPerFlush / 4 }
+// adjustThreshold returns the number of bytes read or written after which the memory is adjusted. It is small enough
+// that at most one memtable becomes full while that many bytes are written.
+func (e *Engine) adjustThreshold() int64 { return e.FlushBytes / memTablesPerFlush / 4 }
 
-// adjustMemory resizes the cache and ends the delays of flushes, until d is retired.
+// adjustMemory resizes the cache and decides when a delayed flush may proceed. It runs until d is retired.
 func (e *Engine) adjustMemory(d *Database) {
 	var recentReads float64
 	release := func() {}
@@ -70,14 +71,14 @@ func (e *Engine) adjustMemory(d *Database) {
 		if int64(m.Size) > 2*min(e.FlushBytes, LiveBytes(metrics)) {
 			d.flushDelay.skip(flushes + 1)
 		}
-		// Pebble counts the memtables as part of the cache. The last term leaves room for blocks even after the next
-		// memtable is allocated. ZombieSize wraps around if Size includes large batches.
+		// Pebble counts the memtables as part of the cache. Adding FlushBytes/2 leaves room for blocks even after the
+		// next memtable is allocated. The max is needed because ZombieSize underflows if Size includes large batches.
 		used := int64(max(m.Size, m.Size+m.ZombieSize)) + int64(recentReads) + e.FlushBytes/2
 		release()
 		release = e.cache.Reserve(int(max(e.CacheBytes-used, 0)))
 
 		var decayed <-chan time.Time
-		if int64(recentReads) >= e.adjustBytes() {
+		if int64(recentReads) >= e.adjustThreshold() {
 			decayed = time.After(wait.UntilTick(time.Second))
 		}
 		select {
@@ -95,7 +96,7 @@ func (e *Engine) adjustMemory(d *Database) {
 type flushDelay struct {
 	until   atomic.Int64 // the end of the current flush's delay, on the clock of load.now
 	skipped atomic.Int64 // flushes up to this number, as counted by load.flushes, are not delayed
-	changes wait.Changes // of skipped
+	changes wait.Changes // notified when skipped changes
 }
 
 // skip ends or prevents the delay of the flushes up to the given number.
@@ -106,7 +107,8 @@ func (f *flushDelay) skip(flush int64) {
 	f.changes.Notify()
 }
 
-// flushPromptly lets the running flush and the next one proceed without a delay. Together they write all earlier batches.
+// flushPromptly lets the running flush and the next one proceed without a delay. Those two flushes cover all batches
+// that were written before the call.
 func (d *Database) flushPromptly() { d.flushDelay.skip(d.load.flushes.Load() + 2) }
 
 // flushBegan sets the delay of a flush that Pebble has just started.

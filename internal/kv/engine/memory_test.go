@@ -37,7 +37,7 @@ func numberedKey(i int) []byte {
 	return mvcc.AppendSuffix(mvcc.AppendPrefix(nil, fmt.Appendf(nil, "%08d", i)), mvcc.Revision{Main: 2})
 }
 
-// writeValues writes keys with random values, as the applier does. It returns the most memory that the memtables had.
+// writeValues writes keys with random values, as the applier does. It returns the peak memory use of the memtables.
 func writeValues(t *testing.T, d *Database, count int, pause time.Duration) (peak uint64) {
 	random, value := rand.NewChaCha8([32]byte{}), make([]byte, testValueBytes)
 	for i := range count {
@@ -108,7 +108,7 @@ func TestAwaitedFlushIsNotDelayed(t *testing.T) {
 	})
 }
 
-// readKeys reads random keys that fill has written, and returns the number of cache misses for each read.
+// readKeys reads random keys that fill has written, and returns the average number of cache misses per read.
 func readKeys(t *testing.T, e *Engine, perSecond, seconds int) float64 {
 	random, before := rand.New(rand.NewPCG(uint64(perSecond), uint64(seconds))), e.cache.Metrics().Misses
 	for range perSecond * seconds {

@@ -30,9 +30,10 @@ type Options struct {
 // times Pebble's default, because the store's memtables are small and so are flushed more often.
 const mergeDepth = 8
 
-// maxMemTables returns the number of full memtables at which writes wait. It is enough for four flushes, or up to eight
-// if they fit in half of the cache. A flush makes several syncs, so on a slow disk the memtables must hold a whole burst.
-// The price is a longer wait once all are full: at 4 MB/s, Apply may pause for 15 s with eight, and for 7 s with four.
+// maxMemTables returns the number of full memtables at which writes stall. That many hold the data of four flushes, or
+// of up to eight if they fit in half of the cache. A flush makes several syncs, so on a slow disk the memtables must
+// hold a whole burst. The drawback is a longer stall once all are full: at 4 MB/s, Apply may pause for 15 s with eight
+// flushes, and for 7 s with four.
 func (e *Engine) maxMemTables() int {
 	return memTablesPerFlush * int(min(max(e.CacheBytes/2/e.FlushBytes, 4), 8))
 }

@@ -119,7 +119,8 @@ func (d *Database) PaceScan(total time.Duration) func(n int) {
 	}
 }
 
-// paceFlush throttles a memtable flush, unless half of the next flush is already waiting. It reports whether it paused.
+// paceFlush throttles a memtable flush, unless half of the data for the next flush has already been written. It reports
+// whether it paused.
 func (d *Database) paceFlush() bool {
 	l := &d.load
 	return l.flushing.Load() == 0 && d.Unflushed.Load() < l.flushBytes*3/2 && d.flushPacer.pace(l, pauseRatio) > 0

@@ -154,7 +154,7 @@ const idleWorkRatio = 4
 
 const (
 	busyPause   = 10 * time.Millisecond
-	busyFlushes = 3  // times Options.FlushBytes in memtables; Pebble stops writes at four times or more
+	busyFlushes = 3  // size of the memtables, in units of Options.FlushBytes; Pebble stops writes at 4 or more
 	busyReadAmp = 24 // Pebble stops writes at 64 tables in L0
 	maxReadAmp  = 60 // replaces busyReadAmp while compactions lack space
 )

@@ -25,7 +25,7 @@ type State struct {
 	Applied, Committed, Last atomic.Uint64
 
 	view    atomic.Pointer[member.View]
-	changes wait.Changes // of the view, and the end of ctx
+	changes wait.Changes // notified when view changes, and when ctx ends
 
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -52,15 +52,15 @@ func New(cfg Config) *State {
 // View returns the latest published description of the node's status and membership. It must not be changed.
 func (s *State) View() *member.View { return s.view.Load() }
 
-// Publish makes v the current description of the node's status and membership, and wakes the callers of Wait
-// whose condition it meets.
+// Publish makes v the current description of the node's status and membership, and wakes the callers of Wait whose
+// condition v meets.
 func (s *State) Publish(v *member.View) {
 	s.view.Store(v)
 	s.changes.Notify()
 }
 
 // Wait waits until ok returns true for the node's published status and membership. It returns an error if ctx ends or
-// the node stops first. The event loop calls ok, so it must be quick and must not block.
+// the node stops first. ok may run on the event loop, so it must be quick and must not block.
 func (s *State) Wait(ctx context.Context, ok func(*member.View) bool) error {
 	return s.WaitUpTo(ctx, wait.NoTimeout, ok)
 }

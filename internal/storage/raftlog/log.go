@@ -39,8 +39,8 @@ func (e *CorruptError) Error() string {
 	return fmt.Sprintf("raft log damaged: %s at byte %d: %s", e.File, e.Offset, e.Reason)
 }
 
-// DefaultCacheBytes is large enough for a state machine or follower that lags by a few hundred milliseconds. Older
-// entries come from the OS page cache.
+// DefaultCacheBytes is the default for Options.CacheBytes. It is large enough for a state machine or follower that lags
+// by a few hundred milliseconds. Older entries come from the OS page cache.
 const DefaultCacheBytes = 2 << 20
 
 // Options configures a [Log]. The zero value is usable.

@@ -13,10 +13,10 @@ import (
 
 // TuneGC sets GOGC after each garbage collection and every few seconds, until ctx ends.
 //
-// By default, Go lets the heap grow by its whole size between two collections, whatever the load. But a collection
-// spends time only on memory with pointers, and much of a member's heap has none: log entries, values and, in a build
-// without cgo, Pebble's cache and memtables. TuneGC lets the heap grow by as much as the CPU time saved is worth; see
-// gcPercent. When a burst ends, TuneGC returns its memory to the operating system.
+// By default, Go lets the heap double between collections, whatever the load. But a collection spends time only on
+// memory with pointers, and much of a member's heap has none: log entries, values and, in a build without cgo, Pebble's
+// cache and memtables. TuneGC lets the heap grow only while the saving in CPU time outweighs the extra memory; see
+// gcPercent. When a burst of allocations ends, TuneGC returns the unused memory to the operating system.
 func TuneGC(ctx context.Context) {
 	collected := make(chan struct{}, 1)
 	var notify func()
@@ -29,7 +29,7 @@ func TuneGC(ctx context.Context) {
 	afterNextGC(notify)
 	percent, h := 100, readHeap(heap{})
 	go func() {
-		var bursts burstWatch
+		var bursts burstDetector
 		for {
 			select {
 			case <-collected:
@@ -50,15 +50,16 @@ func TuneGC(ctx context.Context) {
 	}()
 }
 
-// burstWatch detects the end of a burst of allocations. At a light load, Go would keep the burst's memory for minutes.
-type burstWatch struct {
+// burstDetector detects the end of a burst of allocations. Under a light load, the Go runtime would otherwise keep the
+// burst's memory for minutes.
+type burstDetector struct {
 	peak  float64   // the highest rate of allocations since the last burst ended
 	again time.Time // when the memory is released a second time; zero if no second release is due
 }
 
-// releaseIsDue reports whether unused memory should be released now. That is when a burst ends, and again when the
-// store's caches have shrunk.
-func (b *burstWatch) releaseIsDue(h heap) bool {
+// releaseIsDue reports whether unused memory should be released now. A release is due when a burst ends, and again
+// after shrinkTime, when the store's caches have shrunk.
+func (b *burstDetector) releaseIsDue(h heap) bool {
 	switch b.peak = max(b.peak, h.rate); {
 	case b.peak > burstRate && h.rate < b.peak/8:
 		b.peak, b.again = 0, h.at.Add(shrinkTime)
@@ -77,7 +78,7 @@ func afterNextGC(f func()) { runtime.AddCleanup(new([32]byte), func(f func()) { 
 type heap struct {
 	at        time.Time
 	live      float64
-	scanned   float64 // the part of live that has pointers; stacks count stackCost times
+	scanned   float64 // the part of live that has pointers, with stacks multiplied by stackCost
 	allocated float64 // since the program started
 	rate      float64 // allocated per second, on average over the last rateWindow
 }
@@ -98,15 +99,15 @@ func readHeap(previous heap) heap {
 }
 
 const (
-	stackCost  = 3 // scanning a byte of a stack takes about as long as so many bytes of the heap
+	stackCost  = 3 // time to scan a byte of a stack, relative to a byte of the heap
 	rateWindow = 2 * time.Second
 	burstRate  = 2 << 20 // bytes per second
 	shrinkTime = 30 * time.Second
 
-	// growthTime sets the price of memory against CPU time. A heap that allocates its scanned size in this time may
-	// grow by that size.
+	// growthTime sets the trade-off between memory and CPU time. If the program allocates heap.scanned bytes in this
+	// time, the heap may grow by that many bytes between collections.
 	growthTime = 9 * time.Second
-	maxGrowth  = 32 << 20 // in bytes; a larger heap may double
+	maxGrowth  = 32 << 20 // limit on growth in bytes; a heap that is larger than this may double
 	minPercent = 10
 )
 

@@ -54,9 +54,9 @@ func TestMemoryIsReleasedTwiceAfterABurstAndNeverAtASteadyLoad(t *testing.T) {
 		"a heavy load":                {100e6, 60e6, nil},
 		"the end of a light load":     {1e6, 0, nil},
 		"a burst":                     {100e6, 0, []int{10, 41}},
-		"a burst beside a light load": {100e6, 1e6, []int{10, 41}},
+		"a burst during a light load": {100e6, 1e6, []int{10, 41}},
 	} {
-		var b burstWatch
+		var b burstDetector
 		var got []int
 		for second := range 300 {
 			h := heap{at: time.Unix(int64(second), 0), rate: c.later}

@@ -105,7 +105,7 @@ func (s *Server) CountUnary(ctx context.Context, req any, info *grpc.UnaryServer
 	return resp, err
 }
 
-// countUnary records a call that has ended. It is a function of its own to keep the stacks of waiting calls small.
+// countUnary records a call that has ended. It is a separate function to keep the stacks of waiting calls small.
 func (s *Server) countUnary(ctx context.Context, c *counted, req, resp any, err error) {
 	took := time.Since(c.start)
 	e, result := c.entry(""), resp

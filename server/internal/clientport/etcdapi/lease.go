@@ -89,14 +89,14 @@ func (s *leaseService) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiv
 	return resp, s.toGRPC(err)
 }
 
-// These are the sizes in memory of one key in a list, without its bytes, and of one lease in a list of leases.
+// These are the sizes in memory of one key in a list, excluding the key's bytes, and of one lease in a list of leases.
 const listedKeyBytes, listedLeaseBytes = 28, 64
 
 // timeToLive returns a lease's remaining time, and its keys if r asks for them. Unlike in etcd, the keys come from this
 // member, not from the leader.
 //
-// It calls fits with the growing size of the keys in bytes, and returns their final size. If fits returns false, the
-// response is nil.
+// After each key, timeToLive calls fits with the total size of the keys so far, in bytes. If fits returns false, the
+// response is nil. In either case, needed is the size of all keys.
 func (s *leaseService) timeToLive(
 	ctx context.Context, r *pb.LeaseTimeToLiveRequest, fits func(bytes int) bool,
 ) (_ *pb.LeaseTimeToLiveResponse, needed int64, _ error) {

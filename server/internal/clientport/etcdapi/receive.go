@@ -85,12 +85,13 @@ func (s *Server) withIntake(desc grpc.ServiceDesc, kind messageKind) *grpc.Servi
 	return &desc
 }
 
-// maxGrownStacks is the number of concurrent calls that get a large stack in advance. Thousands of waiting calls would
-// waste much memory with theirs.
+// maxGrownStacks is the maximum number of concurrent calls that get a large stack in advance. Large stacks for
+// thousands of waiting calls would waste much memory.
 const maxGrownStacks = 32
 
-// growStack enlarges the goroutine's stack to the 16 KiB that most calls need. Garbage collections shrink the stacks of
-// gRPC's idle workers, and growing one step by step, deep in a call, costs many times as much.
+// growStack enlarges the goroutine's stack to the 16 KiB that most calls need. The garbage collector shrinks the stacks
+// of gRPC's idle workers, and regrowing a stack in several steps, deep in a call, costs many times as much as growing
+// it once here.
 //
 //go:noinline
 func growStack() {

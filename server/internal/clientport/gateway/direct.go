@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Direct returns a connection like p.Conn that runs the unary calls of one service on the caller's goroutine. That
-// saves their HTTP/2 frames, and the goroutines that write and read them.
+// Direct returns a connection that is like p.Conn, but runs the unary calls of one service on the caller's goroutine.
+// That avoids the cost of HTTP/2 frames, and of the goroutines that write and read them.
 //
 // The service and the interceptors must be those of the gRPC server. A direct call ignores its call options, and the
 // server's stats handlers don't see it.
@@ -54,7 +54,7 @@ func (c *directConn) Invoke(ctx context.Context, method string, req, reply any, 
 
 // serve is a [grpc.UnaryInvoker] that calls the handler of the method.
 func (c *directConn) serve(ctx context.Context, method string, req, reply any, _ *grpc.ClientConn, _ ...grpc.CallOption) error {
-	// As over a connection, the handler gets the metadata, the deadline and the end of ctx, but none of its values.
+	// As in a call over p.Conn, the handler gets the metadata, deadline and cancellation of ctx, but not its values.
 	md, _ := metadata.FromOutgoingContext(ctx)
 	served := metadata.NewIncomingContext(peer.NewContext(context.Background(), c.peer), md)
 	var cancel context.CancelFunc
@@ -79,7 +79,7 @@ func (c *directConn) serve(ctx context.Context, method string, req, reply any, _
 		}
 		return status.FromContextError(err).Err()
 	}
-	if large, ok := resp.(mem.BufferSlice); ok { // the handler has encoded it
+	if large, ok := resp.(mem.BufferSlice); ok { // the response is already encoded
 		defer large.Free()
 		return proto.Unmarshal(large.Materialize(), reply.(proto.Message))
 	}

@@ -21,10 +21,10 @@ import (
 
 type callerKey struct{}
 
-// describing responds with what it knows of the call, or fails as the request's name says.
-type describing struct{ pb.UnimplementedAuthServer }
+// describingServer responds with a description of the call, or fails in the way that the request's name selects.
+type describingServer struct{ pb.UnimplementedAuthServer }
 
-func (describing) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
+func (describingServer) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
 	switch r.Name {
 	case "status":
 		return nil, status.Error(codes.NotFound, "no such user")
@@ -54,7 +54,7 @@ func TestDirectCallIsLikeOneOverTheConnection(t *testing.T) {
 		}
 		interceptors := []grpc.UnaryServerInterceptor{mark("first"), mark("second")}
 		in, api := NewInProcess(), grpc.NewServer(grpc.ChainUnaryInterceptor(interceptors...))
-		pb.RegisterAuthServer(api, describing{})
+		pb.RegisterAuthServer(api, describingServer{})
 		go api.Serve(in.Listener)
 		defer api.Stop()
 		defer in.Close()
@@ -79,7 +79,8 @@ func TestDirectCallIsLikeOneOverTheConnection(t *testing.T) {
 		}
 		want := outcomes(in.Conn)
 		api.Stop() // so only a direct call can succeed
-		if got := outcomes(in.Direct(&pb.Auth_ServiceDesc, describing{}, interceptors)); !slices.Equal(got, want) {
+		got := outcomes(in.Direct(&pb.Auth_ServiceDesc, describingServer{}, interceptors))
+		if !slices.Equal(got, want) {
 			t.Errorf("got  %q\nwant %q", got, want)
 		}
 	})
@@ -92,7 +93,7 @@ func TestDirectCallDecodesAnEncodedResponse(t *testing.T) {
 		b, err := proto.Marshal(&pb.AuthenticateResponse{Token: "token"})
 		return mem.BufferSlice{mem.SliceBuffer(b[:3]), mem.SliceBuffer(b[3:])}, err
 	}
-	conn := in.Direct(&pb.Auth_ServiceDesc, describing{}, []grpc.UnaryServerInterceptor{encode})
+	conn := in.Direct(&pb.Auth_ServiceDesc, describingServer{}, []grpc.UnaryServerInterceptor{encode})
 	if resp, err := pb.NewAuthClient(conn).Authenticate(t.Context(), &pb.AuthenticateRequest{}); resp.GetToken() != "token" {
 		t.Errorf("got %v, %v", resp, err)
 	}

@@ -71,7 +71,8 @@ func (*InProcess) stream(ctx context.Context, desc *grpc.StreamDesc,
 // Busy reports whether a unary call is in flight.
 func (p *InProcess) Busy() bool { return p.calls.Load() > 0 }
 
-// Close closes the connection and so ends its calls. A call of [InProcess.Direct] ends only with its context.
+// Close closes the connection, which ends its calls. It doesn't end a direct call (see [InProcess.Direct]); only the
+// call's context does.
 func (p *InProcess) Close() {
 	_ = p.Conn.Close() // it fails only if the connection is closed already
 	_ = p.Listener.Close()

@@ -71,7 +71,7 @@ func (t *Tracer) Propose(ctx context.Context, node service.Node, command []byte)
 	if t == nil || !sampled(ctx) {
 		return node.Propose(ctx, command)
 	}
-	return t.proposeInSpan(ctx, node, command) // a function of its own, to keep the stacks of other calls small
+	return t.proposeInSpan(ctx, node, command) // a separate function, to keep the stacks of untraced calls small
 }
 
 func (t *Tracer) proposeInSpan(ctx context.Context, node service.Node, command []byte) (statemachine.Result, error) {

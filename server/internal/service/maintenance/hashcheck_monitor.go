@@ -131,8 +131,8 @@ func (m *HashMonitor) leastHashTime() time.Duration {
 	return time.Duration(1000*m.Size()/hashSpeed) * time.Millisecond
 }
 
-// pauseAfter returns the time until the next comparison, if hashing the keys takes the given time. Hashing takes
-// 0.1 % of the time. The pause exceeds an hour only to keep that share below 1 %.
+// pauseAfter returns the time until the next comparison, given how long hashing the keys takes. The pause normally
+// limits hashing to 0.1 % of the time. It exceeds an hour only if hashing would otherwise take more than 1 %.
 func pauseAfter(hashing time.Duration) time.Duration {
 	return min(max(min(pauseFactor*hashing, time.Hour), 100*hashing), maxPause)
 }

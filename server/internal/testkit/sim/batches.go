@@ -7,8 +7,8 @@ import (
 	"github.com/musterhq/muster/internal/testkit/history"
 )
 
-// groupBytes returns the size limit of an entry's commands, or 0 for the default. Runs with batches have room for two
-// commands, so that most batches take several entries.
+// groupBytes returns the size limit of an entry's commands, or 0 for the default. In runs with batches, an entry has
+// room for only two commands, so that most batches span several entries.
 func (p plan) groupBytes() int {
 	if p.batches {
 		return 200

@@ -103,7 +103,7 @@ func (p *process) send(to cluster.NodeID, b *wire.Batch) {
 			p.node.w.checker.checkWitnessGets(p, x)
 		}
 	}
-	if p.node.w.plan.batches && len(b.Forwards) > 1 { // the transport may put each into its own frame
+	if p.node.w.plan.batches && len(b.Forwards) > 1 { // the transport may send each in a separate frame
 		p.send(to, &wire.Batch{Forwards: b.Forwards[:1]})
 		rest := *b
 		rest.Forwards = b.Forwards[1:]
