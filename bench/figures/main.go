@@ -50,7 +50,12 @@ type results struct {
 	puts, requests, costs, limits, library                 []*measure.Report
 	rates, delays, idle, fill, expiry, large, controlPlane []*measure.Report
 	floods, snapshots, batches                             []*measure.Report
+
+	origins map[origin][]string // the names of the files, except those of the suite large
 }
+
+// origin is the commit and the machine of a measurement.
+type origin struct{ commit, machine string }
 
 // generate returns the content of each generated file, by name.
 func generate() (map[string]string, error) {
@@ -72,15 +77,14 @@ func generate() (map[string]string, error) {
 		}
 		page = before + begin + "\n" + text + "\n" + end + after
 	}
-	files := map[string]string{"README.md": page, "../docs/figures.svg": picture(r.groups(), r.requests[0].About)}
+	files := map[string]string{"README.md": page, "../docs/figures.svg": picture(r.groups())}
 	files["../docs/soak.svg"], err = publishedSoak("results/soak.json")
 	return files, err
 }
 
-// readResults reads the results, and returns an error unless they are complete and from one commit and one CPU.
+// readResults reads the results, and returns an error unless they are complete.
 func readResults() (results, error) {
-	var r results
-	origins := map[string]string{}
+	r := results{origins: map[origin][]string{}}
 	for name, reports := range map[string]*[]*measure.Report{
 		"requests": &r.requests, "costs": &r.costs, "limits": &r.limits, "library": &r.library,
 		"rates": &r.rates, "delays": &r.delays, "idle": &r.idle, "fill": &r.fill, "expiry": &r.expiry,
@@ -101,13 +105,10 @@ func readResults() (results, error) {
 			if len(report.Failed) > 0 {
 				return r, fmt.Errorf("%s: measurements have failed: %v", name, report.Failed)
 			}
-			if name != "batches" { // its table names its own commit
-				origins[report.About.Commit+" on "+report.About.CPU] = name
-			}
 		}
-	}
-	if len(origins) != 1 {
-		return r, fmt.Errorf("the results are not from one commit and one CPU: %v", origins)
+		about := (*reports)[0].About
+		o := origin{about.Commit, fmt.Sprintf("%d cores of an %s", about.CPUs, about.CPU)}
+		r.origins[o] = append(r.origins[o], name)
 	}
 	files, err := filepath.Glob("results/large*.json")
 	if err == nil {

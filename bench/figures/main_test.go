@@ -34,7 +34,7 @@ func TestPictureHasTypicalAndLosingRows(t *testing.T) {
 			loser.Samples[i].CPUPerOp *= 100
 		}
 	}
-	svg := picture(r.groups(), loser.About)
+	svg := picture(r.groups())
 	for _, label := range append(slices.Clone(typical), "a <new> load, "+loser.Size) {
 		if !strings.Contains(svg, ">"+html.EscapeString(label)+"<") {
 			t.Errorf("the picture lacks %q", label)
@@ -56,7 +56,7 @@ func TestPictureLeavesOutShortRunsOfWrites(t *testing.T) {
 			}
 		}
 	}
-	svg := picture(r.groups(), r.requests[0].About)
+	svg := picture(r.groups())
 	for label, want := range map[string]bool{
 		"linearizable reads of one key": true,
 		"puts of watched keys":          false,

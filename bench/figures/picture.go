@@ -70,7 +70,7 @@ const (
 )
 
 // picture returns a bar chart in SVG.
-func picture(groups []group, about measure.About) string {
+func picture(groups []group) string {
 	largest := 1.0
 	for _, g := range groups {
 		for _, r := range g.rows {
@@ -99,8 +99,7 @@ func picture(groups []group, about measure.About) string {
 	etcd := barsLeft + length(1)
 	fmt.Fprintf(&c, `<path d="M%d %dV%d" stroke="#222" stroke-dasharray="3"/>`+"\n", etcd, barsTop-4, y-rowHeight/2)
 	c.text(etcd, barsTop-9, `text-anchor="middle"`, "etcd")
-	c.text(12, y+14, `fill="#555"`, fmt.Sprintf("Selected loads from bench/README.md. Commit %s, %s, %d cores.",
-		about.Commit, about.CPU, about.CPUs))
+	c.text(12, y+14, `fill="#555"`, "Selected loads from bench/README.md, which names the commits and the machine.")
 	return fmt.Sprintf(frame, width, y+26, c.String())
 }
 

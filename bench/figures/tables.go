@@ -7,18 +7,15 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/musterhq/muster/bench/internal/measure"
 )
 
 // tables returns the generated parts of bench/README.md, by name.
 func (r results) tables() map[string]string {
-	about := r.requests[0].About
 	memory := append(compare(r.puts, "", measure.Memory.Of), compare(r.limits, "memory", measure.Memory.Of)...)
 	tables := map[string]string{
-		"machine": fmt.Sprintf("Unless a section names another, the figures are from commit %s, on %d cores of an\n%s. A sync takes %v.\n",
-			about.Commit, about.CPUs, about.CPU, about.Sync.Round(10*time.Microsecond)),
+		"machine":    originTable(r.origins),
 		"requests":   requestTable(slices.Concat(r.puts, r.requests)),
 		"costs":      costTable("CPU time per operation, in ms", compare(r.costs, "", cpuMillis)),
 		"memory":     costTable("resident memory of three members, in MiB", memory),
@@ -30,6 +27,16 @@ func (r results) tables() map[string]string {
 	}
 	maps.Copy(tables, r.columnTables())
 	return tables
+}
+
+// originTable returns a table that says where the files of results were measured.
+func originTable(origins map[origin][]string) string {
+	var lines [][]string
+	for o, files := range origins {
+		lines = append(lines, []string{strings.Join(slices.Sorted(slices.Values(files)), ", "), o.commit, o.machine})
+	}
+	slices.SortFunc(lines, slices.Compare)
+	return measure.Markdown(slices.Insert(lines, 0, []string{"[results](results)", "commit", "machine"}))
 }
 
 func requestTable(reports []*measure.Report) string {
@@ -80,15 +87,13 @@ func throughputTable(r *measure.Report) string {
 	return rateTable(heads, columns)
 }
 
-// batchTable is like throughputTable for the suites batches and large-batches, and names their commit.
+// batchTable is like throughputTable for the suites batches and large-batches.
 func batchTable(reports []*measure.Report) string {
 	heads := []string{"commands per second, by their size"}
 	for _, r := range reports {
 		heads = append(heads, r.Size)
 	}
-	about := reports[0].About
-	return rateTable(heads, reports) + fmt.Sprintf("\nThese figures are from commit %s, on %d cores of an\n%s. A sync takes %v.\n",
-		about.Commit, about.CPUs, about.CPU, about.Sync.Round(10*time.Microsecond))
+	return rateTable(heads, reports)
 }
 
 // rateTable returns a table with a row for each system, and a column for each report.
