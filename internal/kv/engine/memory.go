@@ -23,6 +23,8 @@ const (
 	memTablesPerFlush = 4
 	// maxFlushDelay is the longest time for which a flush is delayed.
 	maxFlushDelay = 10 * time.Second
+	// burstPause is the time without a long queue of memtables after which a burst of writes counts as over.
+	burstPause = 3 * time.Second
 	// readWindow is the time for which a read from disk enlarges the cache. The effect decays exponentially.
 	readWindow = 8 * time.Second
 	// bytesPerMicrosecond converts the duration of a read to bytes. With it, the cache grows to 128 MiB if reads wait
@@ -57,6 +59,7 @@ func (e *Engine) adjustThreshold() int64 { return e.FlushBytes / memTablesPerFlu
 // adjustMemory resizes the cache and decides when a delayed flush may proceed. It runs until d is retired.
 func (e *Engine) adjustMemory(d *Database) {
 	var recentReads float64
+	var flushed flushedMemTables
 	release := func() {}
 	defer func() { release() }()
 	for last := time.Now(); ; {
@@ -77,18 +80,41 @@ func (e *Engine) adjustMemory(d *Database) {
 		release()
 		release = e.cache.Reserve(int(max(e.CacheBytes-used, 0)))
 
-		var decayed <-chan time.Time
-		if int64(recentReads) >= e.adjustThreshold() {
-			decayed = time.After(wait.UntilTick(time.Second))
+		flushed.free(e, d, m.Count)
+
+		var tick <-chan time.Time
+		if int64(recentReads) >= e.adjustThreshold() || flushed.flushesLeft > 0 {
+			tick = time.After(wait.UntilTick(time.Second))
 		}
 		select {
 		case <-e.traffic.wake:
-		case <-decayed:
+		case <-tick:
 		case <-d.current.Done():
 		}
 		if wait.Sleep(d.current, minAdjustInterval-time.Since(now)) != nil {
 			return
 		}
+	}
+}
+
+// flushedMemTables frees the memory that Pebble retains after a burst of writes.
+//
+// Pebble removes flushed memtables and large batches from its queue by reslicing. So the garbage collector can't free
+// them until the queue has moved to a new array. Each flush appends a memtable to the queue, even if the previous one
+// is empty, so enough flushes of an idle database cause that move.
+type flushedMemTables struct {
+	flushesLeft int       // an upper bound of the unused capacity of the queue's array
+	longAt      time.Time // when the queue was last long
+}
+
+// free flushes d once, if a burst has ended and d is idle. queued is the length of Pebble's queue.
+func (f *flushedMemTables) free(e *Engine, d *Database, queued int64) {
+	switch {
+	case queued > memTablesPerFlush:
+		f.flushesLeft, f.longAt = 2*e.maxMemTables(), time.Now()
+	case f.flushesLeft > 0 && time.Since(f.longAt) > burstPause && d.load.now() > d.load.busyUntil.Load():
+		f.flushesLeft--
+		_ = e.Flush(d) // after an error, the memory only stays in use
 	}
 }
 

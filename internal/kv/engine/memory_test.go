@@ -4,10 +4,13 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"runtime"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
@@ -91,6 +94,31 @@ func TestMemTablesFollowTheRateOfWrites(t *testing.T) {
 			t.Errorf("light writes: memtables of %d bytes", peak)
 		}
 	})
+}
+
+// Pebble keeps a large batch in its queue of memtables, and leaves a reference to it after the flush.
+func TestFlushedBatchesBecomeGarbage(t *testing.T) {
+	for count := 3; count < 12; count++ {
+		withEngine(t, func(e *Engine, d *Database) {
+			fill(t, e, d)
+			var batches []weak.Pointer[byte]
+			for i := range count {
+				b := d.DB.NewBatch()
+				must(t, b.Set(numberedKey(i), make([]byte, testFlushBytes/memTablesPerFlush/2), nil))
+				batches = append(batches, weak.Make(&b.Repr()[0]))
+				d.LockWrites()
+				d.NoteWrite(int64(b.Len()))
+				must(t, d.Write(b))
+				d.UnlockWrites()
+				time.Sleep(20 * time.Millisecond)
+			}
+			time.Sleep(2 * maxFlushDelay)
+			runtime.GC()
+			if kept := slices.DeleteFunc(batches, func(p weak.Pointer[byte]) bool { return p.Value() == nil }); len(kept) > 0 {
+				t.Errorf("%d of %d batches are still in memory", len(kept), count)
+			}
+		})
+	}
 }
 
 // Snapshots and the purge of history wait for flushes.
