@@ -57,6 +57,9 @@ const (
 	// minWait is how long a command must have been queued before it can fail with ErrOverloaded. If its deadline comes
 	// sooner, the cause is a short timeout rather than overload.
 	minWait = 10 * time.Millisecond
+	// firstBatch is the maximum number of commands in a batch that follows the previous one by more than batchPause.
+	firstBatch = 256
+	batchPause = 20 * time.Millisecond
 )
 
 // backlog holds back this member's proposals until the cluster has the capacity to apply them promptly.
@@ -79,6 +82,8 @@ type backlog struct {
 	latency    time.Duration // of that command
 	refusedAt  time.Time
 	modestAt   time.Time // see noteModest
+	batchAt    time.Time // when the last batch of ProposeSome ended
+	nextBatch  int       // the maximum number of commands in a batch that follows it without a pause
 
 	roundTrips   map[cluster.NodeID]time.Duration // the shortest to each peer
 	peers        int                              // the number of other members
@@ -152,13 +157,27 @@ func (b *backlog) noteModest(now time.Time, long time.Duration) {
 	}
 }
 
-// batchLimit returns the maximum cost of a batch for a caller with the given context. The limit leaves half of the
-// window to other callers, and more if any are waiting.
-func (b *backlog) batchLimit(ctx context.Context) time.Duration {
+// batchLimit returns the maximum cost and number of commands of a batch for a caller with the given context. The cost
+// leaves half of the window to other callers, and more if any are waiting.
+//
+// The window may have been measured with commands that are much faster to apply. So the first batch after a pause is
+// small, as in TCP's slow start, and its latency limits the next one.
+func (b *backlog) batchLimit(ctx context.Context) (cost time.Duration, commands int) {
 	now := time.Now()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.window.Size(b.target(nil, timeoutOf(ctx, now), now)) / time.Duration(2+b.callers.Len())
+	if commands = b.nextBatch; now.Sub(b.batchAt) > batchPause {
+		commands = firstBatch
+	}
+	return b.window.Size(b.target(nil, timeoutOf(ctx, now), now)) / time.Duration(2+b.callers.Len()), commands
+}
+
+// noteBatch records that a batch with the given number of commands has ended, for [backlog.batchLimit].
+func (b *backlog) noteBatch(commands int, took time.Duration) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	fitting := float64(commands) * float64(b.window.Time(usualTarget)) / float64(2*max(took, time.Microsecond))
+	b.batchAt, b.nextBatch = time.Now(), int(min(max(fitting, minBatch), maxBatchBytes))
 }
 
 // timeoutOf returns the time from now to the deadline of ctx, or wait.NoTimeout.

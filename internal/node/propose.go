@@ -41,7 +41,9 @@ func (n *Node) Propose(ctx context.Context, cmd []byte) (statemachine.Result, er
 // leader can't detect that an earlier batch was lost in transit.
 func (n *Node) ProposeSome(ctx context.Context, cmds [][]byte) (results []statemachine.Result, unknown int, err error) {
 	results = make([]statemachine.Result, n.batchLen(ctx, cmds))
+	began := time.Now()
 	o, err := n.replicate(ctx, cmds[:len(results)], results, false)
+	n.backlog.noteBatch(len(results), time.Since(began))
 	return results[:o.applied], o.unknown, err
 }
 
@@ -64,7 +66,8 @@ func (n *Node) Commit(ctx context.Context, cmds ...[]byte) (uint64, error) {
 // commands would be accepted one by one.
 func (n *Node) batchLen(ctx context.Context, cmds [][]byte) int {
 	limit := min(maxBatchBytes, (n.cfg.MaxPendingBytes-n.pending.Load())/4, n.reserve.batchLimit())
-	maxCost := n.backlog.batchLimit(ctx)
+	maxCost, maxCommands := n.backlog.batchLimit(ctx)
+	cmds = cmds[:min(len(cmds), maxCommands)]
 	size := 0
 	for i, cmd := range cmds {
 		size += len(cmd)

@@ -140,6 +140,40 @@ func TestProposeAllLeavesRoomForOtherCallers(t *testing.T) {
 	})
 }
 
+// The speed of one call's commands says nothing about those of the next call.
+func TestSlowCommandsAfterFastOnesLeaveRoomForOtherCallers(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := startCluster(t, mustertest.Options{Machine: func(string) statemachine.Machine {
+			return &mustertest.Journal{Before: func(_ uint64, entries []statemachine.Entry) error {
+				for _, e := range entries {
+					if strings.HasPrefix(string(e.Command), "slow") {
+						time.Sleep(time.Millisecond)
+					}
+				}
+				return nil
+			}}
+		}})
+		m := c.Leader(t.Context())
+		if _, err := m.ProposeAll(within(t, time.Minute), numbered("fast", 20_000, 0)); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(100 * time.Millisecond)
+		var calling sync.WaitGroup
+		calling.Go(func() {
+			if _, err := m.ProposeAll(within(t, time.Minute), numbered("slow", 4000, 0)); err != nil {
+				t.Error(err)
+			}
+		})
+		for range 8 {
+			time.Sleep(100 * time.Millisecond)
+			if _, err := m.Propose(within(t, time.Second), []byte("other")); err != nil {
+				t.Errorf("another caller: %v", err)
+			}
+		}
+		calling.Wait()
+	})
+}
+
 func TestProposeAllOutcomesAfterFaults(t *testing.T) {
 	type scene struct {
 		*mustertest.Cluster
