@@ -40,6 +40,20 @@ func losingResponse(t testing.TB, member *grpc.ClientConn, method string, lost *
 	}))
 }
 
+// Without "--", muster would take a flag of the command for its own, and run the command without it.
+func TestLockRefusesAFlagAfterItsCommand(t *testing.T) {
+	t.Parallel()
+	if _, err := exec.LookPath("true"); err != nil {
+		t.Skip(err)
+	}
+	s := shell{t, servingAlone(t)}
+	for _, line := range []string{"lock l true one -o json two", "lock l true -d .", "lock l true --debug"} {
+		s.run(cmdline.ExitUsage, "", line)
+	}
+	s.run(cmdline.ExitOK, "", "lock l -- true -x --ttl 5")
+	s.run(cmdline.ExitOK, "", "--debug lock --ttl 5 l --timeout 1m true one two")
+}
+
 // A member can die after it has applied one of the lock's writes, and before it responds.
 func TestLockSurvivesALostResponse(t *testing.T) {
 	t.Parallel()

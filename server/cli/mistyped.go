@@ -26,9 +26,9 @@ var harmless = []string{
 var etcdctlCommands = map[string]string{
 	"defrag":      "muster frees the space after a compaction by itself, and needs no defrag",
 	"downgrade":   "to go back to etcd, run `muster snapshot save`, and restore the file with etcdutl",
-	"elect":       "etcdctl's command works with muster",
+	"elect":       "use `etcdctl elect`, which works with muster",
 	"endpoint":    "`muster status` shows all members, and `muster check` checks them",
-	"make-mirror": "etcdctl's command works with muster; to keep the revisions, see `muster help migrate`",
+	"make-mirror": "use `etcdctl make-mirror`, which works with muster; to keep the revisions, see `muster help migrate`",
 	"member":      "`muster members` lists the members; to add one, see `muster help serve`",
 	"move-leader": "see `muster help transfer`",
 }
@@ -48,6 +48,9 @@ func checkCommand(root *cobra.Command, args []string) (*cobra.Command, error) {
 	if topic {
 		cmd, rest, _ = root.Find(rest)
 	}
+	if !topic && cmd.Name() == "lock" {
+		return cmd, checkLockFlags(cmd, rest)
+	}
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.SetOutput(io.Discard)
 	flags.ParseErrorsAllowlist.UnknownFlags = true
@@ -65,6 +68,26 @@ func checkCommand(root *cobra.Command, args []string) (*cobra.Command, error) {
 		return cmd, unknownCommand(cmd, words[0])
 	}
 	return cmd, nil
+}
+
+// checkLockFlags returns an error if, without "--", a flag follows the name of the program that `muster lock` runs. The
+// flag could be meant for either, and cobra would silently remove it from the program's arguments.
+func checkLockFlags(lock *cobra.Command, args []string) error {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.SetOutput(io.Discard)
+	flags.AddFlagSet(lock.Flags())
+	flags.AddFlagSet(lock.InheritedFlags())
+	afterProgram := func() bool { return flags.NArg() > 1 }
+	err := flags.ParseAll(args, func(*pflag.Flag, string) error {
+		if afterProgram() {
+			return errors.ErrUnsupported
+		}
+		return nil
+	})
+	if err != nil && afterProgram() {
+		return fmt.Errorf("a flag follows the command %q; put muster's flags first, and -- before the command", flags.Arg(1))
+	}
+	return nil // cobra reports other errors
 }
 
 // eachCommand calls f for cmd and all commands below it.

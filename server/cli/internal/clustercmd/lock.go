@@ -3,6 +3,7 @@ package clustercmd
 import (
 	"context"
 	"fmt"
+	"math"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -26,12 +27,12 @@ command, print the key of the lock, and hold it until interrupted.
 
 COMMAND gets the variables ETCD_LOCK_KEY and ETCD_LOCK_REV, and an empty standard input.
 
-The work ends with the lock. When COMMAND exits, the processes that it has left get SIGTERM, and
-then SIGKILL. So does COMMAND, shortly before a lock expires that can't be renewed. If somebody
+No process of COMMAND outlives the lock. When COMMAND exits, its remaining processes get SIGTERM, and
+then SIGKILL. If the lock can't be renewed, all get these signals shortly before it expires. If somebody
 deletes the lock or kills muster, all get SIGKILL at once. After a lost lock, the exit code is 4.
 A second process, lock-guard, ends them; don't kill it together with muster.`,
 		Example: "  muster lock backup -- rsync -a /data/ /backup/",
-		Args:    cobra.MinimumNArgs(1),
+		Args:    cmdline.Args(1, math.MaxInt),
 	}
 	ttl := config.TTL(cmd.Flags(), "ttl", 10, "seconds, or duration, after which the lock of a holder that has failed is released")
 	return client.APICommand(p, cmd, func(ctx context.Context, s *client.Session, args []string) error {
