@@ -70,7 +70,9 @@ func (n *Node) WaitForVoters(ctx context.Context, voters int) error {
 // may be called on any member. The caller must not change command afterwards. With a context
 // from [Node.Lead], the command is limited to that term.
 //
-// ctx should have a deadline, because a command or its result can be lost between members.
+// ctx should have a deadline, because a command or its result can be lost between members. If this member is applying
+// the command when ctx ends, Propose waits up to an election timeout longer for the result.
+//
 // New commands wait outside the log, so that the state machine has at most about a second of work.
 // A command that still waits behind others shortly before the deadline of ctx, at the earliest after
 // half of its time, is refused with ErrOverloaded.

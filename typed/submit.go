@@ -262,7 +262,11 @@ func unknownOutcome(ctx context.Context, err error) error {
 	if errors.Is(err, muster.ErrStateDiffers) {
 		return withContext(ctx, fmt.Errorf("%w: %w", muster.ErrUnknownOutcome, muster.ErrStateDiffers))
 	}
-	return withContext(ctx, fmt.Errorf("%w: %s", muster.ErrUnknownOutcome, withoutReasons(err)))
+	text := withoutReasons(err)
+	if ended := ctx.Err(); ended != nil {
+		text = strings.TrimSuffix(text, ": "+ended.Error()) // withContext adds it again
+	}
+	return withContext(ctx, fmt.Errorf("%w: %s", muster.ErrUnknownOutcome, text))
 }
 
 // withoutReasons returns the text of err without the reasons of a muster.WaitError, which Replica.explain adds again.
