@@ -68,10 +68,9 @@ func (e *Engine) adjustMemory(d *Database) {
 		recentReads, last = min(recentReads+float64(e.traffic.read.Swap(0)), float64(e.CacheBytes)), now
 		e.traffic.written.Store(0)
 
-		// Large flushes save little in a small store, because its merges are short.
 		metrics := d.DB.Metrics()
 		m := &metrics.MemTable
-		if int64(m.Size) > 2*min(e.FlushBytes, LiveBytes(metrics)) {
+		if int64(m.Size) > e.delayLimit(LiveBytes(metrics), metrics.Levels[0].Sublevels) {
 			d.flushDelay.skip(flushes + 1)
 		}
 		// Pebble counts the memtables as part of the cache. Adding FlushBytes/2 leaves room for blocks even after the
@@ -95,6 +94,18 @@ func (e *Engine) adjustMemory(d *Database) {
 			return
 		}
 	}
+}
+
+// delayLimit returns the size of the memtables above which a flush is no longer delayed. depth is the number of
+// overlapping tables in level 0. A flush takes only the memtables that were full when it began, so the average flush
+// writes about half of the limit.
+func (e *Engine) delayLimit(liveBytes int64, depth int32) int64 {
+	// Large flushes save little in a small store, because its merges are short.
+	limit := 2 * min(e.FlushBytes, liveBytes)
+	// Each flush adds one to the depth, and writes stall for seconds if that reaches its limit. So flush less often
+	// while merges are behind, but before the memtables stall the writes.
+	limit *= 1 + int64(depth)/(2*mergeDepth)
+	return min(limit, int64(e.maxMemTables())*e.FlushBytes/memTablesPerFlush*3/4)
 }
 
 // flushedMemTables frees the memory that Pebble retains after a burst of writes.

@@ -24,11 +24,14 @@ const (
 )
 
 // withEngine calls f in virtual time, with an open engine that has a cache of 16 MiB.
-func withEngine(t *testing.T, f func(*Engine, *Database)) { withEngineOn(t, vfs.NewMem(), f) }
+func withEngine(t *testing.T, f func(*Engine, *Database)) {
+	withEngineOptions(t, Options{FS: vfs.NewMem()}, f)
+}
 
-func withEngineOn(t *testing.T, fs vfs.FS, f func(*Engine, *Database)) {
+func withEngineOptions(t *testing.T, o Options, f func(*Engine, *Database)) {
 	synctest.Test(t, func(t *testing.T) {
-		e := New(Options{FS: fs, CacheBytes: 16 << 20, FlushBytes: testFlushBytes, Logger: slog.New(slog.DiscardHandler)})
+		o.CacheBytes, o.FlushBytes, o.Logger = 16<<20, testFlushBytes, slog.New(slog.DiscardHandler)
+		e := New(o)
 		must(t, e.FS.MkdirAll("kv", 0o700))
 		must(t, e.Open("kv", func(*Database) error { return nil }))
 		defer func() { must(t, e.Close()) }()
@@ -121,6 +124,22 @@ func TestFlushedBatchesBecomeGarbage(t *testing.T) {
 	}
 }
 
+// Writes stall after a fixed number of flushes that are not merged, however small those are.
+func TestFlushesGrowWhileMergesAreBehind(t *testing.T) {
+	withEngineOptions(t, Options{FS: vfs.NewMem(), NoMerging: true}, func(e *Engine, d *Database) {
+		fill(t, e, d)
+		for range 2 * mergeDepth {
+			writeValues(t, d, 1, 0)
+			must(t, e.Flush(d))
+		}
+		start, before := time.Now(), d.load.flushes.Load()
+		writeValues(t, d, 2*storedKeys, time.Millisecond)
+		if flushes, took := d.load.flushes.Load()-before, time.Since(start); flushes > 10 || took != 2*storedKeys*time.Millisecond {
+			t.Errorf("writing 16 times the flush size took %d flushes and %v", flushes, took)
+		}
+	})
+}
+
 // Snapshots and the purge of history wait for flushes.
 func TestAwaitedFlushIsNotDelayed(t *testing.T) {
 	withEngine(t, func(e *Engine, d *Database) {
@@ -156,7 +175,7 @@ func TestSlowDiskGetsALargeCache(t *testing.T) {
 		}
 		return nil
 	}))
-	withEngineOn(t, disk, func(e *Engine, d *Database) {
+	withEngineOptions(t, Options{FS: disk}, func(e *Engine, d *Database) {
 		fill(t, e, d)
 		time.Sleep(time.Minute)
 		slow.Store(true)
