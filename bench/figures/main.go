@@ -51,11 +51,8 @@ type results struct {
 	rates, delays, idle, fill, expiry, large, controlPlane []*measure.Report
 	floods, snapshots, batches                             []*measure.Report
 
-	origins map[origin][]string // the names of the files, except those of the suite large
+	about map[string]measure.About // by the name of the file, except for the suite large
 }
-
-// origin is the commit and the machine of a measurement.
-type origin struct{ commit, machine string }
 
 // generate returns the content of each generated file, by name.
 func generate() (map[string]string, error) {
@@ -84,7 +81,7 @@ func generate() (map[string]string, error) {
 
 // readResults reads the results, and returns an error unless they are complete.
 func readResults() (results, error) {
-	r := results{origins: map[origin][]string{}}
+	r := results{about: map[string]measure.About{}}
 	for name, reports := range map[string]*[]*measure.Report{
 		"requests": &r.requests, "costs": &r.costs, "limits": &r.limits, "library": &r.library,
 		"rates": &r.rates, "delays": &r.delays, "idle": &r.idle, "fill": &r.fill, "expiry": &r.expiry,
@@ -106,9 +103,7 @@ func readResults() (results, error) {
 				return r, fmt.Errorf("%s: measurements have failed: %v", name, report.Failed)
 			}
 		}
-		about := (*reports)[0].About
-		o := origin{about.Commit, fmt.Sprintf("%d cores of an %s", about.CPUs, about.CPU)}
-		r.origins[o] = append(r.origins[o], name)
+		r.about[name] = (*reports)[0].About
 	}
 	files, err := filepath.Glob("results/large*.json")
 	if err == nil {

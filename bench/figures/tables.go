@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster/bench/internal/measure"
 )
@@ -15,7 +16,7 @@ import (
 func (r results) tables() map[string]string {
 	memory := append(compare(r.puts, "", measure.Memory.Of), compare(r.limits, "memory", measure.Memory.Of)...)
 	tables := map[string]string{
-		"machine":    originTable(r.origins),
+		"machine":    originTable(r.about),
 		"requests":   requestTable(slices.Concat(r.puts, r.requests)),
 		"costs":      costTable("CPU time per operation, in ms", compare(r.costs, "", cpuMillis)),
 		"memory":     costTable("resident memory of three members, in MiB", memory),
@@ -29,14 +30,21 @@ func (r results) tables() map[string]string {
 	return tables
 }
 
-// originTable returns a table that says where the files of results were measured.
-func originTable(origins map[origin][]string) string {
+// originTable returns a table with the commit and the machine of each file of results.
+func originTable(about map[string]measure.About) string {
+	files, syncs := map[[3]string][]string{}, map[[3]string][]time.Duration{}
+	for _, name := range slices.Sorted(maps.Keys(about)) {
+		a := about[name]
+		origin := [3]string{a.Commit, a.Go, fmt.Sprintf("%d cores of an %s", a.CPUs, a.CPU)}
+		files[origin], syncs[origin] = append(files[origin], name), append(syncs[origin], a.Sync)
+	}
 	var lines [][]string
-	for o, files := range origins {
-		lines = append(lines, []string{strings.Join(slices.Sorted(slices.Values(files)), ", "), o.commit, o.machine})
+	for origin, names := range files {
+		sync := fmt.Sprintf("%d to %d µs", slices.Min(syncs[origin]).Microseconds(), slices.Max(syncs[origin]).Microseconds())
+		lines = append(lines, []string{strings.Join(names, ", "), origin[0], origin[1], origin[2], sync})
 	}
 	slices.SortFunc(lines, slices.Compare)
-	return measure.Markdown(slices.Insert(lines, 0, []string{"[results](results)", "commit", "machine"}))
+	return measure.Markdown(slices.Insert(lines, 0, []string{"results", "commit", "Go", "machine", "a sync takes"}))
 }
 
 func requestTable(reports []*measure.Report) string {
