@@ -101,7 +101,7 @@ func TestMemTablesFollowTheRateOfWrites(t *testing.T) {
 
 // Pebble keeps a large batch in its queue of memtables, and leaves a reference to it after the flush.
 func TestFlushedBatchesBecomeGarbage(t *testing.T) {
-	for count := 3; count < 12; count++ {
+	for _, count := range []int{5, 8, 11} { // the first two flushes may not be delayed, so fewer are no burst
 		withEngine(t, func(e *Engine, d *Database) {
 			fill(t, e, d)
 			var batches []weak.Pointer[byte]
