@@ -303,6 +303,24 @@ func TestGivingUp(t *testing.T) {
 	})
 }
 
+// The other members may commit a forwarded command, although its member gets no response.
+func TestGivingUpAfterForwardingIsAnUnknownOutcome(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx := t.Context()
+		c := startCluster(t, mustertest.Options{})
+		leader := c.Leader(ctx)
+		follower := c.Member(c.Others(leader.Name)[0])
+		propose(t, follower, "a")
+		c.Block(leader.Name, follower.Name)
+		if _, err := follower.Propose(within(t, 50*time.Millisecond), []byte("b")); !errors.Is(err, muster.ErrUnknownOutcome) {
+			t.Errorf("got %v, want %v", err, muster.ErrUnknownOutcome)
+		}
+		c.Heal()
+		c.Agree(ctx)
+		checkAppliedOnce(t, c, "a", "b")
+	})
+}
+
 // TestOverloaded checks that commands above the limit are refused at once, and
 // that waiting ones are carried out.
 func TestOverloaded(t *testing.T) {
