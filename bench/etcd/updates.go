@@ -54,7 +54,8 @@ func newUpdater(ctx context.Context, o objects, conns []*clientv3.Client, watche
 		previous: map[string]uint32{},
 		versions: map[string]int64{},
 	}
-	// A process loads the sample data for its first value. On a busy machine, that would delay dozens of updates.
+	// Generate one value before any update is timed. The first value loads the sample data, which takes hundreds of
+	// milliseconds on a busy machine.
 	o.rawValue(0, 0)
 	for from := 0; from < o.keys; from += namespaceKeys {
 		to := min(from+namespaceKeys, o.keys)

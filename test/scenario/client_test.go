@@ -303,7 +303,7 @@ func TestGivingUp(t *testing.T) {
 	})
 }
 
-// The other members may commit a forwarded command, although its member gets no response.
+// The leader may commit a forwarded command even if the follower that forwarded it never gets a response.
 func TestGivingUpAfterForwardingIsAnUnknownOutcome(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		ctx := t.Context()

@@ -101,7 +101,9 @@ func TestMemTablesFollowTheRateOfWrites(t *testing.T) {
 
 // Pebble keeps a large batch in its queue of memtables, and leaves a reference to it after the flush.
 func TestFlushedBatchesBecomeGarbage(t *testing.T) {
-	for _, count := range []int{5, 8, 11} { // the first two flushes may not be delayed, so fewer are no burst
+	// Up to two flushes after fill run without a delay. So very few batches might not make the queue long enough to
+	// count as a burst.
+	for _, count := range []int{5, 8, 11} {
 		withEngine(t, func(e *Engine, d *Database) {
 			fill(t, e, d)
 			var batches []weak.Pointer[byte]
