@@ -266,25 +266,31 @@ func TestSurvivorWithAnOldPasswordDoesNotBlockRecovery(t *testing.T) {
 	})
 }
 
-// The link drops packets, so the connections to the east still look open.
+// The link drops packets, so the connections to the east still look open. They may stay open for some time after
+// the requests to the east have failed, above all with the shorter timeout.
 func TestPromotionRightAfterACut(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
-	inWorld(t, func(w *world) {
-		w.set("n6", "--role=replica")
-		w.set("n3", "--role=witness")
-		eastAndWest(w)
-		time.Sleep(3 * time.Second)
-		w.net.Partition(strings.Fields(eastHosts), strings.Fields(westHosts+" client"))
-		defer time.Sleep(time.Second) // for the dials that outlive their requests
-		defer w.net.Heal()
-		cut := time.Now()
-		w.checkSays(w.run("n5", "recover quorum --yes"),
-			"re-formed from n4", "n6 will not vote", "Only one of n4, n5 will vote", "away from n1, n2:", "only 1 disk")
-		if took := time.Since(cut); took > 10*time.Second {
-			w.t.Errorf("the promotion took %v", took)
-		}
-	})
+	for _, timeout := range []string{"5s", "2200ms"} {
+		t.Run(timeout, func(t *testing.T) {
+			t.Parallel()
+			inWorld(t, func(w *world) {
+				w.set("n6", "--role=replica")
+				w.set("n3", "--role=witness")
+				eastAndWest(w)
+				time.Sleep(3 * time.Second)
+				w.net.Partition(strings.Fields(eastHosts), strings.Fields(westHosts+" client"))
+				defer time.Sleep(time.Second) // for the dials that outlive their requests
+				defer w.net.Heal()
+				cut := time.Now()
+				w.checkSays(w.run("n5", "recover quorum --yes --timeout "+timeout),
+					"re-formed from n4", "n6 will not vote", "Only one of n4, n5 will vote", "away from n1, n2:", "only 1 disk")
+				if took := time.Since(cut); took > 10*time.Second {
+					w.t.Errorf("the promotion took %v", took)
+				}
+			})
+		})
+	}
 }
 
 func TestRejoinAsksForANewWitnessToken(t *testing.T) {

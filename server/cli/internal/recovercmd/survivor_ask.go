@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/reach"
 	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/wait"
@@ -196,17 +197,22 @@ func (q *survey) forward(ctx context.Context, via Asked, id cluster.NodeID) (Ask
 	to := Asked{Endpoint: via.Endpoint, Via: via.Name}
 	to.ID = id
 	a, err := askSurvivor(requestCtx, q.client, to)
-	// A connection stays open for a few seconds after the network has failed, so check it again. The request may fail
-	// a moment before the survivor lists the connection as closed.
-	for _, pause := range []time.Duration{0, 300 * time.Millisecond} {
-		if err == nil || !slices.Contains(via.Connected, id) || wait.Sleep(ctx, pause) != nil {
-			break
-		}
+	refusal, ok := errors.AsType[*admin.Error](err)
+	if err == nil || ok && refusal.Code == admin.CodeRefused || !slices.Contains(via.Connected, id) {
+		return a, err
+	}
+	// After the network has failed, each of the survivor's connections to the member stays open until its own timeout.
+	// Only a connection that outlasts that time shows that the member runs.
+	ctx, cancel = context.WithTimeout(ctx, reach.OpenLimit*time.Millisecond)
+	defer cancel()
+	for {
 		if now, again := askSurvivor(ctx, q.client, via); again == nil && !slices.Contains(now.Connected, id) {
 			return a, errDisconnected
 		}
+		if wait.Sleep(ctx, 300*time.Millisecond) != nil {
+			return a, err
+		}
 	}
-	return a, err
 }
 
 // askSurvivor asks the node that a.Endpoint, a.Via and a.ID name for the state of its log and membership.
