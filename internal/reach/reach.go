@@ -48,15 +48,15 @@ const heardLimit = 3000
 // Hears reports whether the peer's messages currently arrive.
 func (l Link) Hears() bool { return l.Heard >= 0 && l.Heard < heardLimit }
 
-// OpenLimit is the longest time, in milliseconds, for which the connection to a frozen peer stays open after the peer's
+// openLimit is the longest time, in milliseconds, for which the connection to a frozen peer stays open after the peer's
 // last message. It covers the transport's timeout of five seconds, and the idle time before the peer froze.
-const OpenLimit = 8000
+const openLimit = 8000
 
 // Reaches reports whether the peer is known to receive this member's messages. An open connection alone is no proof,
 // because it stays open for some seconds after the peer has frozen or was cut off. The peer must also be heard, or the
-// connection must be new, or have outlasted [OpenLimit] of silence.
+// connection must be new, or have outlasted [openLimit] of silence.
 func (l Link) Reaches() bool {
-	return l.Connected && (l.Hears() || l.For < heardLimit || l.Silence() >= OpenLimit)
+	return l.Connected && (l.Hears() || l.For < heardLimit || l.Silence() >= openLimit)
 }
 
 // Silence returns the time since the peer's last message, in milliseconds. If no message

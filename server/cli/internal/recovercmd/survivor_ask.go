@@ -12,7 +12,6 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/reach"
 	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/wait"
@@ -187,6 +186,9 @@ func (q *survey) askThroughPeers(ctx context.Context, survivors []Asked) bool {
 	return len(q.forwarded) > before
 }
 
+// openAfterCut is the longest time for which a connection between members stays open after the network has failed.
+const openAfterCut = 8 * time.Second
+
 // errDisconnected means that a survivor has lost its connection to a member while the command ran.
 var errDisconnected = errors.New("the connection has ended")
 
@@ -203,7 +205,7 @@ func (q *survey) forward(ctx context.Context, via Asked, id cluster.NodeID) (Ask
 	}
 	// After the network has failed, each of the survivor's connections to the member stays open until its own timeout.
 	// Only a connection that outlasts that time shows that the member runs.
-	ctx, cancel = context.WithTimeout(ctx, reach.OpenLimit*time.Millisecond)
+	ctx, cancel = context.WithTimeout(ctx, openAfterCut)
 	defer cancel()
 	for {
 		if now, again := askSurvivor(ctx, q.client, via); again == nil && !slices.Contains(now.Connected, id) {
