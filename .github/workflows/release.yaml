@@ -45,7 +45,7 @@ jobs:
       matrix:
         step: ${{ fromJSON(needs.list.outputs.steps) }}
     runs-on: ubuntu-latest
-    # pull-request.yaml explains these settings.
+    # check.yaml explains these settings.
     container:
       image: buildpack-deps:bookworm
       options: --privileged --cgroupns=host --init --shm-size 8g

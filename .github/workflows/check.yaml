@@ -1,21 +1,25 @@
-# Runs the checks that test/changed picks for the files of a pull request.
-name: pull-request
+# Runs the checks that test/changed picks for the files of a pull request, and the first tier for each push to main.
+# A pull request can read only its own caches and those of main, so the run on main also fills the cache for them.
+name: check
 
-on: pull_request
+on:
+  pull_request:
+  push:
+    branches: [main]
 
 permissions:
   contents: read
 
 concurrency:
-  group: pull-request-${{ github.event.pull_request.number }}
-  cancel-in-progress: true
+  group: check-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 defaults:
   run:
     shell: bash
 
 jobs:
-  changed:
+  check:
     runs-on: ubuntu-latest
     timeout-minutes: 180
     # .ci/install needs root on Debian. The tests of deployments create namespaces and containers,
@@ -32,7 +36,7 @@ jobs:
       GOFLAGS: -trimpath -gcflags=all=-dwarf=false -count=1 # as in .ci/run
       CGO_ENABLED: "0"
     steps:
-      # This checks out a merge commit, whose first parent is the target branch.
+      # For a pull request, this checks out a merge commit, whose first parent is the target branch.
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # the compatibility tests build the last release
@@ -47,9 +51,12 @@ jobs:
         uses: actions/cache/restore@v4
         with:
           path: /cache
-          key: changed-${{ github.sha }}
-          restore-keys: changed-
+          key: check-${{ github.sha }}
+          restore-keys: check-
+      - if: github.event_name == 'push'
+        run: .ci/run
       - id: pick
+        if: github.event_name == 'pull_request'
         run: |
           go run ./test/changed -base HEAD^ -n
           install=$(go run ./test/changed -base HEAD^ -needs-install)
@@ -66,9 +73,10 @@ jobs:
             echo MUSTER_REQUIRE_ROOT_TESTS=1
             echo MUSTER_REQUIRE_CLIENTS=1
           } >>"$GITHUB_ENV"
-      - run: make check-changed CHANGED='-base HEAD^'
+      - if: github.event_name == 'pull_request'
+        run: make check-changed CHANGED='-base HEAD^'
       - if: ${{ !cancelled() && steps.cache.outputs.cache-hit != 'true' }}
         uses: actions/cache/save@v4
         with:
           path: /cache
-          key: changed-${{ github.sha }}
+          key: check-${{ github.sha }}
