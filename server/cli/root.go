@@ -47,34 +47,36 @@ type commandGroup struct {
 	commands map[string]newCommand // by name
 }
 
-// commandGroups lists the subcommands of `muster`.
+// commandGroups lists the subcommands of `muster`. The first three groups have those that most operators need.
 func commandGroups() []commandGroup {
 	return []commandGroup{
-		{"Run members:", map[string]newCommand{
-			"demo": demoCommand, "serve": servecmd.Serve, servecmd.EtcdCommand: servecmd.ServeEtcd,
+		{"Start a cluster:", map[string]newCommand{
+			"cert": clustercmd.Cert, "demo": demoCommand, "serve": servecmd.Serve, servecmd.EtcdCommand: servecmd.ServeEtcd,
+			"token": clustercmd.Token,
+		}},
+		{"Operate it:", map[string]newCommand{
+			"backup": backupcmd.Backup, "check": clustercmd.Check, "console": clustercmd.Console, "recover": recovercmd.Recover,
+			"remove": clustercmd.Remove, "restore": restoreCommand, "snapshot": backupcmd.Snapshot, "status": clustercmd.Status,
+			"why": clustercmd.Why,
 		}},
 		{"Read and write keys:", map[string]newCommand{
-			"del": clustercmd.Del, "get": clustercmd.Get, "history": clustercmd.History, "lease": clustercmd.Lease,
-			"lock": clustercmd.Lock, "put": clustercmd.Put, "txn": clustercmd.Txn, "watch": clustercmd.Watch,
+			"del": clustercmd.Del, "get": clustercmd.Get, "put": clustercmd.Put, "watch": clustercmd.Watch,
 		}},
-		{"Users and maintenance:", map[string]newCommand{
-			"alarm": clustercmd.Alarm, "auth": clustercmd.Auth, "compact": clustercmd.Compact, "du": clustercmd.Du,
-			"quota": clustercmd.Quota, "role": clustercmd.Role, "user": clustercmd.User,
+		{"Users and roles:", map[string]newCommand{"auth": clustercmd.Auth, "role": clustercmd.Role, "user": clustercmd.User}},
+		{"History, leases, locks and transactions:", map[string]newCommand{
+			"history": clustercmd.History, "lease": clustercmd.Lease, "lock": clustercmd.Lock, "txn": clustercmd.Txn,
 		}},
-		{"Inspect the cluster:", map[string]newCommand{
-			"check": clustercmd.Check, "console": clustercmd.Console, "healthcheck": servecmd.Healthcheck,
-			"members": clustercmd.Members, "plan": clustercmd.Plan, "status": clustercmd.Status, "top": clustercmd.Top,
-			"version": versionCommand, "why": clustercmd.Why,
+		{"Space and load:", map[string]newCommand{
+			"alarm": clustercmd.Alarm, "compact": clustercmd.Compact, "du": clustercmd.Du, "quota": clustercmd.Quota,
+			"top": clustercmd.Top,
 		}},
-		{"Change the cluster:", map[string]newCommand{
-			"approve": clustercmd.Approve, "leave": clustercmd.Leave, "pause": clustercmd.Pause, "policy": clustercmd.Policy,
-			"promote": clustercmd.Promote, "remove": clustercmd.Remove, "resume": clustercmd.Resume, "transfer": clustercmd.Transfer,
+		{"Control the membership yourself:", map[string]newCommand{
+			"abandon-genesis": recovercmd.AbandonGenesis, "approve": clustercmd.Approve, "leave": clustercmd.Leave,
+			"members": clustercmd.Members, "pause": clustercmd.Pause, "plan": clustercmd.Plan, "policy": clustercmd.Policy,
+			"promote": clustercmd.Promote, "resume": clustercmd.Resume, "transfer": clustercmd.Transfer,
 		}},
-		{"Cluster tokens and certificates:", map[string]newCommand{"cert": clustercmd.Cert, "token": clustercmd.Token}},
-		{"Backup, recovery and migration:", map[string]newCommand{
-			"abandon-genesis": recovercmd.AbandonGenesis, "backup": backupcmd.Backup, "export-etcd": backupcmd.ExportEtcd,
-			"migrate": clustercmd.Migrate, "recover": recovercmd.Recover, "restore": restoreCommand, "snapshot": backupcmd.Snapshot,
-		}},
+		{"Move from etcd, and back:", map[string]newCommand{"export-etcd": backupcmd.ExportEtcd, "migrate": clustercmd.Migrate}},
+		{"Check one member:", map[string]newCommand{"healthcheck": servecmd.Healthcheck, "version": versionCommand}},
 	}
 }
 

@@ -7,12 +7,13 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// common lists the flags needed for a basic cluster, in the order that `muster serve --help` shows them.
+// common lists the flags that most clusters need, in the order that `muster serve --help` shows them.
 var common = []string{
 	"name", "data-dir",
 	"single", "seeds", "join-only",
 	"listen", "advertise", "peer-listen", "peer-advertise",
-	"token-file", "backup-to", "config",
+	"token-file", "tls-names", "listen-metrics", "backup-to", "backup-allow", "backup-encrypt-to",
+	"auto-compaction-retention", "quota-backend-bytes", "config",
 }
 
 // helpWidth is the width of the help in characters.
@@ -37,7 +38,7 @@ func commonFlags() string {
 	return "\nCommon flags:\n" + shown.FlagUsagesWrapped(helpWidth) + `
 More help:
   muster serve --check ...           check these settings as a start would, but start and change nothing
-  muster serve --help-all            all flags by topic: discovery, your own certificates, limits, ...
+  muster serve --help-all            all flags by topic: discovery, your own certificates, zones, ...
   muster serve --etcd-flags --help   run with etcd's flags, variables and configuration file
   muster help exit-codes             the exit codes
 `
