@@ -55,20 +55,16 @@ var sections = map[string]string{
 }
 
 // usualCases selects, for a reason code, the messages that docs/reference/why.md shows. By default, the page shows only
-// the code's first message. List a code here if that message describes a rare situation, or if its advice could lose
-// data in the code's other situations.
+// the code's first message. List a code here if that message describes a rare situation, or if the code has several
+// meanings.
 var usualCases = map[string][]string{
 	reasoncode.AlarmNoSpace:        {"AlarmNoSpaceQuota", "AlarmNoSpaceDisk", "AlarmNoSpaceOver"},
-	"disk_reserve":                 {"DiskReserve", "DiskReserveSpared"},
-	reasoncode.AlarmCorrupt:        {"AlarmCorrupt", "AlarmCorruptNeeded", "AlarmCorruptLast"},
 	reasoncode.BackupFailing:       {"BackupFailing"},
 	reasoncode.BackupOverdue:       {"BackupFullOverdue", "BackupChangesOverdue"},
 	reasoncode.ConflictTwoClusters: {"ConflictTwoClusters", "ConflictTwoClustersMember"},
 	reasoncode.DiskFull:            {"DiskFull", "DiskFullStopped"},
 	reasoncode.NoLeader:            {"NoLeaderStuck"},
-	reasoncode.NoQuorumReachable:   {"NoQuorumReachable", "NoQuorumReachableStandby"},
 	reasoncode.RolledBack:          {"RolledBack", "RolledBackStopped"},
-	reasoncode.StoreFilled:         {"StoreFilled", "StoreFilledByHistory"},
 	"member_needed":                {"NeededForQuorum", "NeededForCopies", "NeededForData"},
 	reasoncode.VoterStalled:        {"VoterStalledSlow"},
 	reasoncode.WouldLoseQuorum:     {"WouldLoseQuorum", "WouldLoseQuorumRemove"},
@@ -77,7 +73,6 @@ var usualCases = map[string][]string{
 // usualFixes names the advice that the page shows for a message whose way out depends on the cause of a refusal.
 var usualFixes = map[string]wire.RefusalCode{
 	"OldGeneration":     wire.RefusedOldGeneration,
-	"RemovedKnocks":     wire.RefusedRemoved,
 	"RolledBackStopped": wire.RefusedRolledBack,
 }
 
@@ -142,41 +137,31 @@ func shownMessages(t *testing.T) []messages.Message {
 	return shown
 }
 
-// reformLink replaces the steps for re-forming a cluster, which several ways out have in common.
-const reformLink = "[re-form the cluster](../operate/failures/recovery.md) " +
-	"with `muster recover quorum`, which may lose writes"
-
-// markdown returns a list with one item for each code, and its texts and ways out below it.
+// markdown returns a list with one item for each code, and the code's texts in it.
 func markdown(section []messages.Message) string {
 	var b strings.Builder
-	codeOf := map[string]string{} // the first code in this section with each way out
 	for i, m := range section {
-		if i == 0 || m.Code != section[i-1].Code {
-			severity, _ := reasoncode.Severity(m.Code)
-			fmt.Fprintf(&b, "- `%s` (%s)\n", m.Code, severity)
+		text := fact.ReplaceAllStringFunc(description(m), italic)
+		if i > 0 && m.Code == section[i-1].Code {
+			b.WriteString(generated.Wrap("  - or: ", "    ", text))
+			continue
 		}
-		if m.Text != "" && m.Text != noTLS && m.Text != stopped { // the section's introduction has these two
-			b.WriteString(wrapItem(m.Text))
-		}
-		wayOut := strings.ReplaceAll(m.WayOut, reform, reformLink)
-		if refusal, ok := usualFixes[m.Name]; ok {
-			wayOut = strings.ReplaceAll(wayOut, "{fix the cause}", wording.Serve.Expand(fixes[refusal]))
-		}
-		if code, ok := codeOf[wayOut]; !ok {
-			codeOf[wayOut] = m.Code
-		} else if len(wayOut) > 80 { // a short way out is easier to read than a reference
-			wayOut = "as for `" + code + "` above"
-		}
-		if wayOut != "" {
-			b.WriteString(wrapItem("**Way out:** " + wayOut))
-		}
+		severity, _ := reasoncode.Severity(m.Code)
+		b.WriteString(generated.Wrap("- ", "  ", fmt.Sprintf("`%s` (%s): %s", m.Code, severity, text)))
 	}
 	return b.String()
 }
 
-// wrapItem returns a template as a nested list item.
-func wrapItem(template string) string {
-	return generated.Wrap("  - ", "    ", fact.ReplaceAllStringFunc(template, italic))
+// description returns the template that the page shows for m. That is its text, or its way out if the text only quotes
+// an error. Other ways out are left to `muster why`, which chooses the one that is safe in the cluster's situation.
+func description(m messages.Message) string {
+	if m.Text != noTLS && m.Text != stopped {
+		return m.Text
+	}
+	if refusal, ok := usualFixes[m.Name]; ok {
+		return wording.Serve.Expand(fixes[refusal])
+	}
+	return m.WayOut
 }
 
 var fact = regexp.MustCompile(`\{[^}]+\}`)
