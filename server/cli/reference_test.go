@@ -1,10 +1,7 @@
 package cli
 
 import (
-	"cmp"
-	"fmt"
-	"maps"
-	"slices"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -14,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/generated"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/cli/internal/serveflags"
 )
 
 func TestFlagsPageIsGenerated(t *testing.T) {
@@ -39,115 +37,83 @@ func TestFlagsPageIsGenerated(t *testing.T) {
 
 	root := rootCommand(p)
 	root.InitDefaultCompletionCmd()
-	var index, sections string
-	for _, group := range root.Groups() {
-		index += "- " + group.Title + "\n"
-		for _, cmd := range root.Commands() {
-			if cmd.GroupID == group.ID && !cmd.Hidden {
-				index += fmt.Sprintf("  [`%s`](#muster-%[1]s)\n", cmd.Name())
-			}
-		}
+	generated.Block(t, page, "commands", commandList(root, common))
+
+	serve, _, err := root.Find([]string{"serve"})
+	if err != nil {
+		t.Fatal(err)
 	}
-	// The page links to the list of etcd's flags, which cobra doesn't parse.
-	commands := slices.DeleteFunc(commandTree(root)[1:], func(cmd *cobra.Command) bool { return cmd.DisableFlagParsing })
-	shared := sharedFlags(t, commands, common)
-	for _, cmd := range commands {
-		sections += commandSection(cmd, common, shared)
-	}
-	var sharedItems string
-	for _, name := range slices.Sorted(maps.Keys(shared)) {
-		sharedItems += shared[name]
-	}
-	generated.Block(t, page, "index", index)
-	generated.Block(t, page, "shared", sharedItems)
-	generated.Block(t, page, "commands", sections)
+	generated.Block(t, page, "serve", serveSections(t, serve.LocalFlags()))
 }
 
 // noEffect is the help of a flag that exists only so that command lines for etcd's tools work.
 const noEffect = "has no effect"
 
-// sharedFlags returns the list items of the flags that are the same in several commands, by name.
-func sharedFlags(t *testing.T, commands []*cobra.Command, common *pflag.FlagSet) map[string]string {
+// helpLine matches the title of a topic in the help of `muster serve`, or the name of a flag.
+var helpLine = regexp.MustCompile(`(?m)^(\w.*?)(?: \(docs/.*\))?:$|^ {6}--([-a-z0-9]+)`)
+
+// serveSections describes each flag of `muster serve` once, in the order of its help: the common flags, and then the
+// others by topic. The Helm chart's list of flags is generated from these sections.
+func serveSections(t *testing.T, flags *pflag.FlagSet) string {
 	t.Helper()
-	shared, uses := map[string]string{}, map[string]int{}
-	for _, cmd := range commands {
-		for _, f := range ownFlags(cmd, common) {
-			item := flagItem(f)
-			if uses[item]++; uses[item] != 2 || f.Usage == noEffect {
-				continue
-			}
-			if shared[f.Name] != "" {
-				t.Errorf("the shared flag --%s has two meanings:\n%s%s", f.Name, shared[f.Name], item)
-			}
-			shared[f.Name] = item
+	var help strings.Builder
+	for _, all := range []bool{false, true} {
+		if err := serveflags.PrintUsage(&help, "", all); err != nil {
+			t.Fatal(err)
 		}
 	}
-	return shared
+	var text, heading string // heading is written before the topic's first flag
+	listed := map[string]bool{}
+	add := func(f *pflag.Flag) {
+		if !listed[f.Name] {
+			text += heading + flagItem(f)
+			heading, listed[f.Name] = "", true
+		}
+	}
+	for _, m := range helpLine.FindAllStringSubmatch(help.String(), -1) {
+		if title, name := m[1], m[2]; title != "" {
+			heading = "\n### " + title + "\n\n"
+		} else {
+			add(flags.Lookup(name))
+		}
+	}
+	heading = "\n### Other flags\n\n"
+	flags.VisitAll(add)
+	return text
 }
 
-// isCommon reports whether the table of the clients' common flags describes f.
-func isCommon(f *pflag.Flag, common *pflag.FlagSet) bool {
-	c := common.Lookup(f.Name)
-	return c != nil && flagMeaning(c) == flagMeaning(f)
+// commandList lists all commands and their subcommands, in the groups of `muster --help`.
+func commandList(root *cobra.Command, common *pflag.FlagSet) string {
+	items := map[string]string{} // by the ID of the group
+	for _, top := range root.Commands() {
+		if top.DisableFlagParsing { // the page links to the list of etcd's flags
+			continue
+		}
+		items[top.GroupID] += generated.Wrap("- ", "  ", commandItem(top, common))
+		for _, sub := range commandTree(top)[1:] {
+			items[top.GroupID] += generated.Wrap("  - ", "    ", commandItem(sub, common))
+		}
+	}
+	var text string
+	for _, group := range root.Groups() {
+		text += "\n### " + strings.TrimSuffix(group.Title, ":") + "\n\n" + items[group.ID]
+	}
+	if items[""] != "" {
+		text += "\n### Other commands\n\n" + items[""]
+	}
+	return text
 }
 
-// ownFlags returns the flags of a command that are not among the common flags of clients.
-func ownFlags(cmd *cobra.Command, common *pflag.FlagSet) (own []*pflag.Flag) {
+// commandItem says what a command does. Of its own flags, it names only those that its help omits.
+func commandItem(cmd *cobra.Command, common *pflag.FlagSet) string {
+	var hidden []string
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		if !isCommon(f, common) {
-			own = append(own, f)
+		if f.Hidden && common.Lookup(f.Name) == nil && !strings.HasPrefix(f.Usage, noEffect) {
+			hidden = append(hidden, "--"+f.Name)
 		}
 	})
-	return own
-}
-
-// clientFlagsNote returns a sentence that says which common flags of clients the command takes, or "" if it takes all.
-func clientFlagsNote(cmd *cobra.Command, common *pflag.FlagSet) string {
-	var names []string
-	all := true
-	common.VisitAll(func(c *pflag.Flag) {
-		if f := cmd.Flag(c.Name); f == nil {
-			all = false
-		} else if isCommon(f, common) {
-			names = append(names, "--"+f.Name)
-		}
-	})
-	if all || cmd.HasSubCommands() {
-		return ""
-	}
-	return cmp.Or(flagNames("Client flags: only", names), "Client flags: none.\n")
-}
-
-// commandSection describes a command and its own flags. It only names the shared flags.
-func commandSection(cmd *cobra.Command, common *pflag.FlagSet, shared map[string]string) string {
-	usage := cmd.Parent().CommandPath() + " " + cmd.Use
-	text := fmt.Sprintf("\n### %s\n\n%s.\n", cmd.CommandPath(), cmd.Short)
-	if cmd.Parent().HasParent() {
-		text = fmt.Sprintf("\n#### `%s`\n\n%s.\n", usage, cmd.Short)
-	} else if usage != cmd.CommandPath() {
-		text += "Usage: `" + usage + "`.\n"
-	}
-	if len(cmd.Aliases) > 0 {
-		text += "Also named " + generated.Code(cmd.Aliases...) + ".\n"
-	}
-	text += clientFlagsNote(cmd, common)
-	var items string
-	var named, ignored []string
-	for _, f := range ownFlags(cmd, common) {
-		switch item := flagItem(f); {
-		case f.Usage == noEffect:
-			ignored = append(ignored, "--"+f.Name)
-		case item == shared[f.Name] && cmd.Name() != "serve": // the Helm chart takes the flags of serve from its list
-			named = append(named, "--"+f.Name)
-		default:
-			items += item
-		}
-	}
-	text += flagNames("[Shared flags](#shared-flags):", named) + flagNames("Ignored flags:", ignored)
-	if items == "" {
-		return text
-	}
-	return text + "\n" + items
+	usage := strings.TrimPrefix(cmd.Parent().CommandPath()+" "+cmd.Use, "muster ")
+	return generated.Code(usage) + ": " + cmd.Short + ". " + flagNames("It also takes", hidden)
 }
 
 // flagNames returns a sentence that lists the names after the label, or "" if there are none.

@@ -72,12 +72,16 @@ func knownNames(t *testing.T) string {
 		fmt.Fprintf(&b, "  %s.: [%s]\n", name, keys(schema.Properties[name]))
 	}
 	b.WriteString("\n# The flags of muster serve, except those for backups, and their types.\nflags:\n")
-	_, serve, _ := strings.Cut(read(t, root+"/docs/reference/flags.md"), "\n### muster serve\n")
-	serve, _, _ = strings.Cut(serve, "\n### ")
+	_, serve, _ := strings.Cut(read(t, root+"/docs/reference/flags.md"), "\n## muster serve\n")
+	serve, _, _ = strings.Cut(serve, "\n## ")
+	types := map[string]string{}
 	for _, m := range regexp.MustCompile("(?m)^- `--([-a-z0-9]+)`(?: (\\w+))?").FindAllStringSubmatch(serve, -1) {
 		if !strings.HasPrefix(m[1], "backup-") && m[1] != "help-all" {
-			fmt.Fprintf(&b, "  %s: %s\n", m[1], cmp.Or(m[2], "bool"))
+			types[m[1]] = cmp.Or(m[2], "bool")
 		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(types)) {
+		fmt.Fprintf(&b, "  %s: %s\n", name, types[name])
 	}
 	return b.String()
 }
