@@ -292,7 +292,11 @@ func TestMetricsAreDocumented(t *testing.T) {
 			for _, l := range f.GetMetric()[0].GetLabel() {
 				labels = append(labels, l.GetName())
 			}
-			row := generated.Row(generated.Code(name), strings.ToLower(f.GetType().String()), generated.Code(labels...), f.GetHelp())
+			cells := []string{generated.Code(name), strings.ToLower(f.GetType().String()), generated.Code(labels...)}
+			if strings.HasPrefix(name, "muster_") {
+				cells = append(cells, f.GetHelp())
+			}
+			row := generated.Row(cells...)
 			if !regexp.MustCompile(`^(go|process|promhttp|os_fd)_`).MatchString(name) && !strings.Contains(string(page), row) {
 				t.Errorf("the documentation lacks the row %s", row)
 			}

@@ -43,19 +43,31 @@ func TestMetricsPageIsGenerated(t *testing.T) {
 				}
 				slices.Sort(texts[2:])
 				part := metricsPart(p.path, texts[0])
-				rows[part] = append(rows[part], generated.Row(generated.Code(texts[0]), kind, generated.Code(texts[2:]...), texts[1]))
+				cells := []string{generated.Code(texts[0]), kind, generated.Code(texts[2:]...)}
+				if strings.HasPrefix(texts[0], "muster_") { // the others have etcd's meaning
+					cells = append(cells, texts[1])
+				}
+				rows[part] = append(rows[part], generated.Row(cells...))
 			}
 		}
 	}
-	for _, part := range []string{"node", "server", "backups", "audit"} {
+	for _, part := range []string{"node", "server", "backups", "audit", "etcd-node", "etcd-server"} {
+		header := generated.Header("metric", "type", "labels", "meaning")
+		if strings.HasPrefix(part, "etcd-") {
+			header = generated.Header("metric", "type", "labels")
+		}
 		slices.Sort(rows[part])
-		table := generated.Header("metric", "type", "labels", "meaning") + strings.Join(rows[part], "")
-		generated.Block(t, "docs/reference/metrics.md", part, table)
+		generated.Block(t, "docs/reference/metrics.md", part, header+strings.Join(rows[part], ""))
 	}
 }
 
+// metricsPart returns the name of the page's table that lists a metric of the package.
 func metricsPart(pkg, name string) string {
-	switch {
+	switch own := strings.HasPrefix(name, "muster_"); {
+	case !own && pkg == "metrics":
+		return "etcd-node"
+	case !own:
+		return "etcd-server"
 	case pkg == "metrics":
 		return "node"
 	case strings.HasPrefix(name, "muster_backup_"):
