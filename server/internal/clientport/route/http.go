@@ -147,7 +147,7 @@ var Sections = []Section{
 		{Pattern: "POST /v1/backup/save", Rule: Rule{Root, SinceJoin, Change, Keep}, Command: "`backup now`",
 			Doc: "none. For a cluster that can't write: this member takes a full backup, and responds when it is verified."},
 		{Pattern: "POST /v1/backup/verify", Command: "`backup verify`",
-			Doc: "the same, with `verify_job`"},
+			Doc: "none. As for `/v1/backup/now`, with `verify_job`."},
 		{Pattern: "POST /v1/backup/dismiss", Command: "`backup dismiss`",
 			Doc: "none"},
 		{Pattern: "POST /v1/backup/ship", Command: "`backup log`, `backup diff`",
