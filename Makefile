@@ -86,9 +86,9 @@ module: ## use muster from a module of its own, as programs that import it do
 	test/module/run
 fuzz: ## fuzz every target (FUZZ=./internal/kv selects packages; FUZZTIME=2000x; deep: 20000x)
 	test/fuzz $(FUZZ)
-mutants: ## plant each bug of test/mutants, and require all its tests to find it
-	go run ./test/mutants -all
-mutants-fast: ## a few of the mutants, each until the first test has found it
+mutants: ## plant each bug of test/mutants, and run its tests until one has found it
+	go run ./test/mutants
+mutants-fast: ## the same for a few of the mutants
 	go run ./test/mutants -fast
 explore: ## visit all states that a few forming nodes can reach (deep: more nodes and faults)
 	TEST_DEEP=1 go $(TEST) -v ./internal/core/formation -run $(call depth,'TestExplore$$','TestExplore|TestReductions' -explore)

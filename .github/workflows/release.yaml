@@ -69,7 +69,7 @@ jobs:
           init-shell: none
       - run: .ci/install
       - run: make gate GATE=${{ matrix.step }}
-      - if: failure() && matrix.step == 'bench-soak'
+      - if: failure() && matrix.step == 'bench-result-soak'
         uses: actions/upload-artifact@v4
         with:
           name: soak

@@ -13,11 +13,10 @@ import (
 const faultPrograms = "ip mount strace"
 
 // gate lists the steps that a commit must pass before it is released. Each step is named after its make target, and
-// all but the first run at full depth.
+// runs at full depth.
 var gate = []check{
-	asRoot("make check", faultPrograms),
-
-	// The first tier again.
+	// The first tier.
+	command("make lint"),
 	asRoot("make test", faultPrograms),
 	asRoot("make race", faultPrograms),
 	command("make sim"),
@@ -45,13 +44,13 @@ var gate = []check{
 	installed("make console-test", "npm chromium"),
 	installed("make backup-test", "rclone weed"),
 	installed("make arm-test", "qemu-arm"),
-	installed("make bench-soak", "kube-apiserver"),
+	installed("make bench-result-soak", "kube-apiserver"), // `make bench-results` publishes this run, and doesn't repeat it
 }
 
-// includedInGate lists the make targets that the gate doesn't run separately, because `make check`, `make test` and
-// `make compat` already run the same tests.
+// includedInGate lists the make targets that the gate doesn't run separately, because its steps for the first tier
+// already run the same tests.
 var includedInGate = []check{
-	command("make lint"),
+	asRoot("make check", faultPrograms),
 	command("make virtual-drill"),
 	command("make crash"),
 }
@@ -103,11 +102,9 @@ func runGate(r runner, all []check, o options) error {
 	rec := record{r.dir, commit}
 	r.strict, r.env = true, gateEnvironment()
 	var steps []step
-	for i, c := range all {
+	for _, c := range all {
 		name := c.target()
-		if i > 0 {
-			c.args = append(slices.Clone(c.args), "TEST_DEEP=1")
-		}
+		c.args = append(slices.Clone(c.args), "TEST_DEEP=1")
 		switch {
 		case o.dryRun:
 			fmt.Fprintf(r.out, "%-18s %-8s %s\n", name, rec.state(name), c)

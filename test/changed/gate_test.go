@@ -36,7 +36,7 @@ func TestGateResumesOnlyForTheSameCommit(t *testing.T) {
 		}
 	}
 	all, onlyA := options{}, options{args: []string{"a"}}
-	try("touch bin/fail-b", all, false, "ran a \n", "ran b TEST_DEEP=1", "passed 1 of 2")
+	try("touch bin/fail-b", all, false, "ran a TEST_DEEP=1", "ran b TEST_DEEP=1", "passed 1 of 2")
 	try("", options{dryRun: true}, true, "passed   bin/step a", "pending  bin/step b", "!ran")
 	try("rm bin/fail-b", all, true, "!ran a", "ran b", "passed 2 of 2")
 	try("touch bin/fail-a", onlyA, false, "ran a", "!ran b", "passed 1 of 2")

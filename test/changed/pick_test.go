@@ -122,7 +122,8 @@ func TestRulesNameExistingTargetsAndTests(t *testing.T) {
 	makefile := string(must(os.ReadFile(repository+"/Makefile"))) + string(must(os.ReadFile(repository+"/bench/Makefile")))
 	for _, r := range append([]rule{{tests: alwaysTested, run: gateTargets}}, rules...) {
 		for _, m := range regexp.MustCompile(`make ([a-z-]+)`).FindAllStringSubmatch(fmt.Sprint(r.run, r.remind), -1) {
-			if !strings.Contains(makefile, "\n"+m[1]+":") {
+			target := strings.Replace(m[1], "bench-result-soak", "bench-result-%", 1)
+			if !strings.Contains(makefile, "\n"+target+":") {
 				t.Errorf("the Makefile has no target %s", m[1])
 			}
 		}
