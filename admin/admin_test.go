@@ -29,7 +29,7 @@ func withCluster(t *testing.T, test func(*testing.T, *fixture)) {
 		f.Ready(t.Context())
 		for name, mux := range muxes {
 			disk := func() admin.DiskUsage { return admin.DiskUsage{Store: int64(name[1])} }
-			h := admin.NewHandler(admin.Config{Node: f.Member(name).Node, Disk: disk, RequestType: 'a'})
+			h := admin.NewHandler(admin.Config{Node: f.Member(name).Node, Disk: disk, RequestType: 'a', Authorize: anyone})
 			mux.Handle('a', h.Answer)
 			f.clients[name] = clientOf(h)
 		}

@@ -23,6 +23,14 @@ var attachedPrefix = append([]byte{attachedRequest}, "/v1/"...)
 
 // Routes makes the HTTP handlers for one node. [Attach] returns it. Its methods are safe for concurrent use.
 type Routes struct {
+	// Authorize reports whether the caller may change the cluster through [Routes.ReadWrite], and download the state
+	// through [Routes.Snapshot]. The commands send --user as HTTP basic authentication. Set Authorize before you call
+	// those methods.
+	//
+	// By default, only processes of the same machine may, at a loopback address or a Unix socket. A proxy on that machine
+	// counts as such a process if it replaces the Host header and adds no header such as X-Forwarded-For.
+	Authorize func(*http.Request) bool
+
 	events  adminapi.Recorder
 	peerTLS bool
 	cfg     muster.Config           // the configuration that was passed to Attach
@@ -76,9 +84,8 @@ func (r *Routes) ReadOnly(node *muster.Node) http.Handler {
 	})
 }
 
-// ReadWrite is like [Routes.ReadOnly], but also accepts the POST requests that change the cluster. Cross-site POSTs
-// from browsers are refused. Anyone who can reach the handler can remove members and add tokens that let nodes join, so
-// put it behind authentication, or serve it at an address that only operators can reach.
+// ReadWrite is like [Routes.ReadOnly], but also accepts the POST requests that change the cluster, from the callers that
+// [Routes.Authorize] admits. These can remove members and add cluster tokens. Cross-site POSTs from browsers are refused.
 func (r *Routes) ReadWrite(node *muster.Node) http.Handler {
 	protection := http.NewCrossOriginProtection()
 	protection.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -90,6 +97,7 @@ func (r *Routes) ReadWrite(node *muster.Node) http.Handler {
 func (r *Routes) newHandler(node *muster.Node) http.Handler {
 	h := NewHandler(Config{
 		Node:        node,
+		Authorize:   r.Authorize,
 		events:      &r.events,
 		PeerTLS:     r.peerTLS,
 		RequestType: attachedRequest,
@@ -122,8 +130,4 @@ func (r *Routes) newHandler(node *muster.Node) http.Handler {
 		code, response := h.errorResponse(err)
 		adminapi.WriteJSON(w, code, response)
 	})
-}
-
-func deny(w http.ResponseWriter, message string) {
-	adminapi.WriteJSON(w, http.StatusForbidden, Error{Code: CodePermissionDenied, Message: message, Outcome: DidNotHappen})
 }

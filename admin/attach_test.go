@@ -35,6 +35,7 @@ func attached(t testing.TB, change func(*muster.Config)) (*mustertest.Cluster, m
 			change(cfg)
 		}
 		routes[name] = admin.Attach(cfg)
+		routes[name].Authorize = anyone
 	}})
 	c.Start()
 	c.Ready(t.Context())

@@ -7,7 +7,7 @@
 //	node, err := muster.Start(ctx, cfg, machine)
 //	…
 //	http.Handle("/v1/", routes.ReadOnly(node))
-//	http.Handle("/v1/snapshot", routes.Snapshot(node)) // optional: serves the whole state
+//	http.Handle("/v1/snapshot", routes.Snapshot(node)) // optional: the whole state, by default only on loopback
 //
 // [NewHandler] is for programs that need other timeouts or further routes. [Client] calls the routes.
 // The handler and the client method of each route are in the same file.

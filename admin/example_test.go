@@ -38,5 +38,5 @@ func ExampleNewHandler() {
 	const adminRequest = 'a' // the same on all members
 	h := admin.NewHandler(admin.Config{Node: node, RequestType: adminRequest})
 	mux.Handle(adminRequest, h.Answer)
-	log.Fatal(http.ListenAndServe("127.0.0.1:2379", h)) // whoever reaches this port may change the cluster
+	log.Fatal(http.ListenAndServe("127.0.0.1:2379", h))
 }

@@ -19,6 +19,9 @@ type Config struct {
 	Disk    func() DiskUsage // measures this member for /v1/disk; default: all figures are 0
 	PeerTLS bool             // members speak TLS, so the URL of an approved node begins with https
 
+	// Authorize reports whether the caller may send a request that changes the cluster. It has the same default as
+	// [Routes.Authorize].
+	Authorize func(*http.Request) bool
 	// Authority is the result of [muster.Node.Authority]. Without it, the routes under /v1/trust are refused.
 	Authority *muster.Authority
 	// RefuseIssue, if not nil, is the response to each request for a new client certificate. Set it if clients could
@@ -40,8 +43,8 @@ type Config struct {
 	events *adminapi.Recorder // for /v1/events; only Attach sets it
 }
 
-// Handler serves the routes under /v1/. It does not authenticate: the program must decide who may
-// send POST requests, which change the cluster.
+// Handler serves the routes under /v1/. It serves GET and HEAD requests to anyone, and other requests to the callers that
+// Config.Authorize admits.
 type Handler struct {
 	cfg  Config
 	node Node
@@ -117,7 +120,11 @@ func (h *Handler) events(context.Context, *http.Request) (any, error) {
 func (h *Handler) Patterns() []string { return slices.Clone(h.patterns) }
 
 // ServeHTTP implements http.Handler.
-func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) { h.mux.ServeHTTP(w, r) }
+func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.Method == http.MethodGet || r.Method == http.MethodHead || authorized(w, r, h.cfg.Authorize) {
+		h.mux.ServeHTTP(w, r)
+	}
+}
 
 // isSet reports whether a parameter of the query is present and neither 0 nor false.
 func isSet(r *http.Request, name string) bool {

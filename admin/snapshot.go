@@ -34,18 +34,21 @@ func (c *Client) ForceSnapshot(ctx context.Context, read func(io.Reader) error) 
 }
 
 // Snapshot returns a handler for the path /v1/snapshot, from which `muster snapshot save` downloads the file of
-// [muster.Node.Backup]. No other handler of this package serves the state. Anyone who can reach this one can read all
-// of it, so put the handler behind authentication, or serve it at an address that only operators can reach.
+// [muster.Node.Backup]. It serves the callers that [Routes.Authorize] admits. No other handler of this package serves
+// the state.
 //
 // The member waits for a quorum as long as the parameter "timeout" says, by default 7 s. The transfer may take any
 // time, regardless of the WriteTimeout of the HTTP server. The response is aborted after an error, and if the client
 // reads nothing for five minutes.
 // With the parameter "allow_doubtful=true", the handler serves the file of [muster.Node.ForceBackup].
 func (r *Routes) Snapshot(node *muster.Node) http.Handler {
-	h := &Handler{node: node}
+	h, authorize := &Handler{node: node}, r.Authorize
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		if req.Method != http.MethodGet {
 			deny(w, "a snapshot can only be downloaded, with GET")
+			return
+		}
+		if !authorized(w, req, authorize) {
 			return
 		}
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Time{}) // a wrapper of w may not support it

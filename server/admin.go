@@ -19,6 +19,7 @@ var peerTimeout = time.Second
 func (s *Server) newAdmin() *admin.Handler {
 	return admin.NewHandler(admin.Config{
 		Node:         s.node,
+		Authorize:    func(*http.Request) bool { return true }, // the table of routes has decided
 		Timeout:      s.cfg.RequestTimeout,
 		Disk:         s.diskUsage,
 		PeerTLS:      s.cfg.peerScheme() == "https",

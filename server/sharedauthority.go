@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/internal/private"
@@ -94,6 +95,6 @@ func namesMember(cert *x509.Certificate, st *cluster.Status) bool {
 	}
 	return slices.ContainsFunc(addrs, func(addr string) bool {
 		host, _, err := net.SplitHostPort(addr)
-		return err == nil && host != "localhost" && !net.ParseIP(host).IsLoopback() && cert.VerifyHostname(host) == nil
+		return err == nil && !address.IsLoopback(host) && cert.VerifyHostname(host) == nil
 	})
 }

@@ -76,7 +76,7 @@ func main() {
 	}
 	node, mux := s.Node(), s.routes()
 	mux.Handle("/v1/", routes.ReadOnly(node))
-	mux.Handle("/v1/snapshot", routes.Snapshot(node)) // gives out the whole state; a real program checks who asks
+	mux.Handle("/v1/snapshot", routes.Snapshot(node)) // only for this machine, unless you set routes.Authorize
 	go func() { log.Fatal(http.ListenAndServe(*listen, mux)) }()
 
 	s.run(ctx) // until a signal arrives or the node fails

@@ -94,6 +94,9 @@ func (a Address) Lower() Address {
 // Unspecified reports whether host stands for all addresses of a machine, as "" and 0.0.0.0 do.
 func Unspecified(host string) bool { return host == "" || net.ParseIP(host).IsUnspecified() }
 
+// IsLoopback reports whether host is "localhost" or a loopback IP address. It resolves no name.
+func IsLoopback(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
+
 // IsLocal reports whether only this machine can reach a listener with the address a: on loopback, or at a Unix socket.
 func IsLocal(a net.Addr) bool {
 	ip, _ := netip.ParseAddrPort(a.String())

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
@@ -210,7 +211,9 @@ func TestAdviceSavesADuplicateCluster(t *testing.T) {
 		expectRefusedBackup(t, c.Member("n1"), reasoncode.ConflictFoundedAgain)
 		first, served := backUpAtOnce(t, c.Member("n1"), "duplicate"), httptest.NewRecorder()
 		request := httptest.NewRequest("GET", "/?allow_doubtful=true", nil)
-		admin.Attach(new(muster.Config)).Snapshot(c.Member("n1").Node).ServeHTTP(served, request)
+		routes := admin.Attach(new(muster.Config))
+		routes.Authorize = func(*http.Request) bool { return true }
+		routes.Snapshot(c.Member("n1").Node).ServeHTTP(served, request)
 		c.Restart("n1")
 		afterRestart := backUpAtOnce(t, c.Member("n1"), "duplicate")
 		c.Wipe("n1")

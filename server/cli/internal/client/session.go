@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/config"
 	"github.com/musterhq/muster/server/internal/service/backups"
@@ -146,5 +147,5 @@ func (s *Session) BackupStatus(ctx context.Context) (backups.Status, error) {
 // IsPlainRemote reports whether requests to an endpoint leave this machine without TLS.
 func IsPlainRemote(endpoint string) bool {
 	host, _, _ := net.SplitHostPort(endpoint)
-	return !strings.HasPrefix(endpoint, "https://") && host != "localhost" && !net.ParseIP(host).IsLoopback()
+	return !strings.HasPrefix(endpoint, "https://") && !address.IsLoopback(host)
 }

@@ -100,7 +100,7 @@ func (c *Client) ReadLibrary(ctx context.Context, readErr error, force bool, rea
 		err = fmt.Errorf("the program at %s embeds only the library, and serves no snapshots: %w", c.Addr, cmp.Or(errors.Unwrap(err), err))
 		return cmdline.WithHint(err, "The program must add this handler, with the routes from admin.Attach:\n"+
 			"  http.Handle(\""+snapshotPath+"\", routes.Snapshot(node))\n"+
-			"It serves the whole state, so put authentication in front of it; see docs/library/backup.md.")
+			"See docs/library/backup.md.")
 	}
 	return readErr
 }

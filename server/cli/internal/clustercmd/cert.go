@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -197,7 +196,7 @@ func (f ClientFiles) printUsage(w io.Writer, endpoint string) {
 	cert, key, ca := wording.ShellQuote(f.Cert), wording.ShellQuote(f.Key), wording.ShellQuote(f.CA)
 	flags := fmt.Sprintf("--cacert %s --cert %s --key %s", ca, cert, key)
 	cmdline.Printf(w, "wrote %s, %s and %s %s\n\n", cert, key, ca, f.describe())
-	if addr, _ := address.Parse(url); addr.Host == "localhost" || net.ParseIP(addr.Host).IsLoopback() {
+	if addr, _ := address.Parse(url); address.IsLoopback(addr.Host) {
 		cmdline.Printf(w, "On another machine, replace %s with the host of a member:\n\n", addr.Host)
 	}
 	if f.User == "" {

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -20,6 +19,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/server/internal/clientport/console"
 )
 
@@ -64,7 +64,7 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path, inSession := strings.CutPrefix(r.URL.EscapedPath(), p.path)
 	cookie, err := r.Cookie(cookieName)
 	switch {
-	case host != "localhost" && !net.ParseIP(host).IsLoopback(), new(http.CrossOriginProtection).Check(r) != nil:
+	case !address.IsLoopback(host), new(http.CrossOriginProtection).Check(r) != nil:
 		http.Error(w, "This request comes from another web site.", http.StatusForbidden)
 	case time.Now().After(p.end):
 		console.Refuse(w, http.StatusGone, "The session has ended.")

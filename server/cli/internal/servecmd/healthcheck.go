@@ -131,7 +131,7 @@ func (p healthProbe) checkOne(ctx context.Context, host address.Host, local []co
 // servesAt reports whether the configuration of a local member shows that endpoint is its client address.
 func servesAt(cfg server.Config, endpoint string) bool {
 	want, _ := address.Parse(endpoint) // the client has checked it
-	loopback := want.Host == "localhost" || net.ParseIP(want.Host).IsLoopback()
+	loopback := address.IsLoopback(want.Host)
 	return slices.ContainsFunc(address.List(cfg.Listen+","+cfg.Advertise), func(s string) bool {
 		own, err := address.Parse(s)
 		return err == nil && own.Port == want.Port && (own.Lower().Host == want.Host || loopback && address.Unspecified(own.Host))

@@ -2,7 +2,6 @@ package etcdflags
 
 import (
 	"errors"
-	"net"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -11,6 +10,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/replicated"
 )
@@ -27,7 +27,7 @@ func (t *translator) isSolitary() bool {
 		}
 	}
 	return !slices.ContainsFunc(t.peerListen, func(u *url.URL) bool {
-		return u.Port() == "2380" || u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback()
+		return u.Port() == "2380" || !address.IsLoopback(u.Hostname())
 	})
 }
 
