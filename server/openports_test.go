@@ -22,6 +22,10 @@ func TestOpenPortFoundsNoCluster(t *testing.T) {
 		c.TLS.CertFile, c.TLS.KeyFile = own.Cert, own.Key
 		return ca
 	}
+	withOneAuthority := func(t *testing.T, c *Config) {
+		c.TLS.CAFile = withCertificate(t, c).File
+		c.Node.PeerTLS = muster.PeerTLS{CertFile: c.TLS.CertFile, KeyFile: c.TLS.KeyFile, CAFile: c.TLS.CAFile}
+	}
 	for _, tt := range []struct {
 		name, listen, peer string
 		change             func(*testing.T, *Config)
@@ -50,6 +54,11 @@ func TestOpenPortFoundsNoCluster(t *testing.T) {
 		{"optional client certificates", "n1:2379", "n1:2380", func(t *testing.T, c *Config) {
 			c.Node.Token, c.TLS.CAFile, c.TLS.NoClientAuth = muster.NewToken(0), withCertificate(t, c).File, true
 		}, "the client port"},
+		{"one authority", "n1:2379", "n1:2380", withOneAuthority, "peer port n1:2380 with a client's certificate"},
+		{"one authority and the members' names", "n1:2379", "n1:2380", func(t *testing.T, c *Config) {
+			withOneAuthority(t, c)
+			c.Node.PeerTLS.AllowedCNs = []string{"n1"}
+		}, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			bubble.Run(t, func(t *testing.T) {

@@ -9,9 +9,10 @@ import (
 // openPorts returns the addresses outside loopback at which the node accepts callers without credentials. nc must have
 // its listeners, and its settings for TLS.
 func (s *starting) openPorts(nc *node.Config) member.OpenPorts {
-	open, peerWanted := member.OpenPorts{Client: s.OpenClientAddrs}, false
+	open, peerWanted := member.OpenPorts{Client: s.OpenClientAddrs, SharedAuthority: s.SharedAuthority}, false
 	// A member that is moving to a token or to TLS still accepts plain text.
-	authenticated := len(nc.Tokens) > 0 || s.Token != "" && s.state.TokenOnly() || s.PeerTLS.mutual() && !nc.MovesToTLS
+	authenticated := len(nc.Tokens) > 0 || s.Token != "" && s.state.TokenOnly() ||
+		s.PeerTLS.mutual() && !s.SharedAuthority && !nc.MovesToTLS
 	for i, l := range nc.Listeners {
 		switch {
 		case authenticated:

@@ -23,6 +23,9 @@ type OpenPorts struct {
 	Peer, Client []string // the addresses for which the operator has not asked
 	Wanted       bool     // the operator has asked for an open port
 	Closed       ClosedPorts
+
+	// SharedAuthority says that the peer port requires a certificate, but accepts those of clients too.
+	SharedAuthority bool
 }
 
 // ClosedPorts says which ports have only addresses that are on loopback, or that need a token or a certificate.
@@ -37,7 +40,11 @@ func (a *approvals) openPorts() []string { return a.describePorts(a.cfg.Open) }
 
 func (a *approvals) describePorts(open OpenPorts) (ports []string) {
 	if len(open.Peer) > 0 && !a.peersTrusted() {
-		ports = append(ports, "peer port "+strings.Join(open.Peer, ","))
+		port := "peer port " + strings.Join(open.Peer, ",")
+		if a.cfg.Open.SharedAuthority {
+			port += " with a client's certificate"
+		}
+		ports = append(ports, port)
 	}
 	if len(open.Client) > 0 && !a.confidential() {
 		ports = append(ports, "client port "+strings.Join(open.Client, ","))
@@ -89,6 +96,10 @@ func (m *Member) foundingError() error {
 // openPortError returns an [ErrConfig] that says how to close the given ports.
 func (m *Member) openPortError(refusal string, ports []string) error {
 	var steps []string
+	if m.cfg.Open.SharedAuthority && len(m.cfg.Open.Peer) > 0 {
+		steps = append(steps, "One authority signs for clients and members. List the names in the members' certificates with\n"+
+			"{--peer-cert-allowed-cn} or {--peer-cert-allowed-hostname}, or do one of the following.")
+	}
 	if !m.cfg.Features.Has(wire.FeatureToken) {
 		steps = append(steps, "Create a cluster token, copy it to each machine, and start all nodes with it:\n\n"+wording.TokenSteps+"\n")
 	}
