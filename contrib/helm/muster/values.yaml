@@ -52,6 +52,7 @@ config: {}
 # migration:
 #   step: follow      # and then switch
 #   waitSeconds: 120  # how long the switch may stop etcd's writes
+#   stopWrites: true  # --stop-writes of `muster migrate finish`; an etcd before 3.5.36 with a password needs it set
 
 # The volume of each member. Kubernetes refuses to change these values later.
 persistence:

@@ -94,8 +94,11 @@ func gatewayMoves(t *testing.T, r *release) {
 		a.refused(auth, "a move from etcd is under way")
 		a.helm(auth + "migration.step=follow") // as after an interruption
 
+		// The alarm that stops the writes of this old etcd would let anybody change its users, so the user must choose.
+		a.refused(auth+"migration.step=switch", "pre-upgrade hooks failed")
+
 		// Kubernetes refuses this StatefulSet, but only after the hook has switched.
-		a.refused(auth+"migration.step=switch persistence.size=20Gi", "StatefulSet")
+		a.refused(auth+"migration.step=switch migration.stopWrites=true persistence.size=20Gi", "StatefulSet")
 		a.refused(auth, "don't roll back")
 		a.refused(auth+"migration.step=follow", "don't roll back")
 		a.helm(auth + "migration.step=switch")

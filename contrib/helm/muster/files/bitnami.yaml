@@ -9,7 +9,7 @@
 # The values that both charts have, such as resources and tolerations, are in values.yaml.
 # Bitnami's modes ignore all other values, as Bitnami's chart does, unless they look misspelled.
 values:
-  migration: {step: used, waitSeconds: used}  # muster's own; see values.yaml
+  migration: {step: used, waitSeconds: used, stopWrites: used}  # muster's own; see values.yaml
 
   # Parent charts read these.
   name: ignored

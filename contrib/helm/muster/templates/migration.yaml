@@ -27,6 +27,9 @@ stop etcd's writes after Helm has given up, so it has one attempt and a deadline
 move to finish, the hook fails, which also protects tools that use `helm template`.
 */}}
 {{- $wait := (.Values.migration).waitSeconds | default 120 | int }}
-{{ include "muster.migrationJob" (list . "pre-install,pre-upgrade" (dict "backoffLimit" 0 "activeDeadlineSeconds" (add $wait 120))
-  (list "finish" "--stop-writes" "--lease-grace=1m" (printf "--wait=%ds" $wait))) }}
+{{- $args := list "finish" "--lease-grace=1m" (printf "--wait=%ds" $wait) }}
+{{- if kindIs "bool" (.Values.migration).stopWrites }}
+{{- $args = append $args (printf "--stop-writes=%t" .Values.migration.stopWrites) }}
+{{- end }}
+{{ include "muster.migrationJob" (list . "pre-install,pre-upgrade" (dict "backoffLimit" 0 "activeDeadlineSeconds" (add $wait 120)) $args) }}
 {{- end }}
