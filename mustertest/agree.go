@@ -3,6 +3,7 @@ package mustertest
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -14,6 +15,8 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
+var errIncomparable = errors.New("the states can't be compared: set Options.State, or give the machine a Hash method")
+
 // Agree waits until all running members have applied the same index, and compares their states.
 // It ends the test if a member has stopped or if the states differ, and names the member whose
 // state differs from that of the majority.
@@ -24,7 +27,9 @@ import (
 //   - The hash of a [statemachine.Hasher].
 //   - The output of Save, for a machine from [statemachine.InMemory]. If that output varies, as it
 //     does when Save iterates over a map, Agree ignores the order of the bytes. It then misses
-//     states that differ only in the order of their elements. If the bytes themselves vary, it compares nothing.
+//     states that differ only in the order of their elements.
+//
+// If none of these exists, or if the bytes of Save vary too, as with compression, Agree ends the test.
 //
 // Hashes and the output of Save are compared only among members that have the same features and
 // application version, and the output of Save only among machines of one type.
@@ -94,6 +99,9 @@ func (c *Cluster) compareStates() (compared bool, err error) {
 	for _, name := range c.Running() {
 		m := c.Member(name)
 		if m.guard == nil {
+			if m.Journal() == nil && m.Status().Self.NodeRole.StoresData() && len(c.Running()) > 1 {
+				return true, errIncomparable
+			}
 			continue
 		}
 		if !m.guard.tryAcquire() {
@@ -121,13 +129,12 @@ func (c *Cluster) compareStates() (compared bool, err error) {
 	return true, nil
 }
 
-// describeStates describes the state of each member of a group. Equal states have equal
-// descriptions. It returns nil if the states can't be compared.
+// describeStates describes the state of each member of a group. Equal states have equal descriptions.
 func (c *Cluster) describeStates(members []*Member) (states []string, err error) {
 	describe := c.opt.State
 	if describe == nil {
 		if _, ok := members[0].Machine.(statemachine.Hasher); !ok {
-			return c.describeSaves(members), nil
+			return c.describeSaves(members)
 		}
 		describe = describeHash
 	}
@@ -147,38 +154,41 @@ func describeHash(m statemachine.Machine) (string, error) {
 	return fmt.Sprintf("hash %016x", sum), err
 }
 
-// describeSaves describes each member's in-memory state by a digest of its Save output. It returns nil if the digests
-// are equal, or if they are meaningless because a machine's output varies from call to call.
-func (c *Cluster) describeSaves(members []*Member) []string {
+// describeSaves describes each member's in-memory state by a digest of its Save output. It returns nil if the states
+// are equal, and errIncomparable if equal states may be saved as different bytes.
+func (c *Cluster) describeSaves(members []*Member) ([]string, error) {
 	seeded := containsType(memoryType(members[0].Machine), isSeed)
-	var first [2][]string // with and without the order of the bytes; nil if it shows no difference
+	ordered := !seeded // Save writes the same bytes in the same order each time
+	var firstExact, firstCounts []string
 	for i := range samples {
-		var now [2][]string
+		var exact, counts []string // with and without the order of the bytes
+		text := true
 		for _, m := range members {
 			s, err := c.save(m)
-			if err != nil || seeded && !s.text { // with compression or checksums, another order of a map gives other bytes
-				return nil
+			if err != nil {
+				return nil, fmt.Errorf("save the state of %s: %w", m.Name, err)
 			}
 			const format = "Save writes data with the digest %.8x (set Options.State if equal states can be saved differently)"
-			now[0] = append(now[0], fmt.Sprintf(format, s.exact))
-			now[1] = append(now[1], fmt.Sprintf(format, sha256.Sum256(fmt.Append(nil, s.counts))))
+			exact = append(exact, fmt.Sprintf(format, s.exact))
+			counts = append(counts, fmt.Sprintf(format, sha256.Sum256(fmt.Append(nil, s.counts))))
+			text = text && s.text
 		}
 		if i == 0 {
-			first = now
+			firstExact, firstCounts = exact, counts
 		}
-		for k := range first {
-			if !slices.Equal(first[k], now[k]) || allEqual(now[k]) || seeded && k == 0 {
-				first[k] = nil
-			}
+		ordered = ordered && slices.Equal(firstExact, exact)
+		if allEqual(exact) || !ordered && allEqual(counts) {
+			return nil, nil
 		}
-		if first[0] == nil && first[1] == nil {
-			return nil
+		// With compression or checksums, another order of a map gives other bytes.
+		if !slices.Equal(firstCounts, counts) || seeded && !text {
+			return nil, errIncomparable
 		}
 	}
-	if first[0] != nil {
-		return first[0]
+	if ordered {
+		return firstExact, nil
 	}
-	return first[1]
+	return firstCounts, nil
 }
 
 // save writes a temporary checkpoint of m's state machine, and returns a summary of it.

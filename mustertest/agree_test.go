@@ -82,7 +82,9 @@ func TestAgreeComparesStates(t *testing.T) {
 		}}, "n1 and n2 and n3 differ"},
 		{"equal hashes", Options{Machine: func(string) statemachine.Machine { return newHashing("")() }}, ""},
 		{"equal in map order", Options{Machine: equal("gob")}, ""},
-		{"equal and compressed", Options{Machine: equal("gzip")}, ""},
+		{"compressed", Options{Machine: odd("gzip")}, "can't be compared"},
+		{"no Save", Options{Machine: func(string) statemachine.Machine { return struct{ statemachine.Machine }{new(Journal)} }},
+			"can't be compared"},
 		{"equal in a sync.Map", Options{Machine: func(string) statemachine.Machine { return statemachine.InMemory(new(set)) }}, ""},
 		{"another version", Options{Machine: oddHash, Config: func(name string, c *muster.Config) {
 			if name == "n2" {

@@ -86,8 +86,22 @@ func (c *stores) write(n int) {
 		propose(c.t, c.Leader(c.t.Context()), string(command))
 		c.keys++
 	}
-	c.Agree(c.t.Context())
+	c.awaitSameIndex()
 	time.Sleep(200 * time.Millisecond) // virtual time
+}
+
+// awaitSameIndex waits until all running members have applied the same log. Unlike Agree, it reads no store, because
+// that would find the damage.
+func (c *stores) awaitSameIndex() {
+	c.t.Helper()
+	c.Until(c.t.Context(), "all members have applied the same index", func() bool {
+		var indexes []uint64
+		for _, name := range c.Running() {
+			st := c.Member(name).Status()
+			indexes = append(indexes, st.Applied, max(st.Applied, st.Committed, 1))
+		}
+		return slices.Min(indexes) == slices.Max(indexes)
+	})
 }
 
 // dropOldLog makes all members delete the beginning of their logs, so that they depend on their
