@@ -57,7 +57,8 @@ func TestBackupsAndAuditRecordsHaveTheTimeOfTheConfig(t *testing.T) {
 			h.SetClockOffset(ahead)
 		})[0]
 		client, wall := backups.Client{Admin: h.Admin()}, time.Now().Add(ahead)
-		if _, err := client.Set(t.Context(), backups.Settings{Config: target.Config{Location: servertest.SharedDir}}); err != nil {
+		settings := backups.Settings{Config: target.Config{Location: servertest.SharedDir}}
+		if _, err := client.Change(t.Context(), backups.Change{Settings: settings}); err != nil {
 			t.Fatal(err)
 		}
 		eventually.True(t, "a backup has the member's time", func() bool {

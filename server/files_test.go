@@ -52,7 +52,7 @@ func TestBackupsAreOnTheFileSystemOfTheConfig(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		h, where := c.Found(3, nil)[0], target.Config{Location: servertest.SharedDir + "/backups"}
 		client := backups.Client{Admin: h.Admin()}
-		if _, err := client.Set(t.Context(), backups.Settings{Config: where, MaxLoss: "1s"}); err != nil {
+		if _, err := client.Change(t.Context(), backups.Change{Config: where, MaxLoss: "1s"}); err != nil {
 			t.Fatal(err)
 		}
 		eventually.True(t, "a full backup is verified", func() bool {

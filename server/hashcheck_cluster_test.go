@@ -225,7 +225,7 @@ func TestBackupComparesMembers(t *testing.T) {
 			data := s.inServer(t, c, false)
 			client := backups.Client{Admin: c.Leader().Admin()}
 			settings := backups.Settings{Config: target.Config{Location: servertest.SharedDir + "/backups"}}
-			if _, err := client.Set(t.Context(), settings); err != nil {
+			if _, err := client.Change(t.Context(), backups.Change{Settings: settings}); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(30 * time.Second)

@@ -30,11 +30,6 @@ func (c Client) Status(ctx context.Context) (Status, error) {
 	return admin.Get[Status](ctx, c.Admin, "/v1/backup")
 }
 
-// Set replaces the backup settings. It is like [Client.Change] with a nil Change.Only.
-func (c Client) Set(ctx context.Context, s Settings) (Changed, error) {
-	return c.Change(ctx, Change{Settings: s})
-}
-
 // Change changes the backup settings, and switches backups on. It fails unless the members share a new target.
 func (c Client) Change(ctx context.Context, change Change) (Changed, error) {
 	return admin.Post[Changed](ctx, c.Admin, "/v1/backup", change)
