@@ -542,7 +542,7 @@ func TestJointLeftAfterFailedTransfer(t *testing.T) {
 		}
 	}
 	w.lose = lost(raftpb.MsgTimeoutNow)
-	if why := l.rep.Transfer(2); why != nil {
+	if why := l.rep.transfers.request(2); why != nil {
 		t.Fatal(why)
 	}
 	l.drain()

@@ -144,7 +144,7 @@ func (s *storm) trouble(n *node, x int) {
 	case x < 50:
 		clear(s.cut)
 	case x < 55 && n.up():
-		n.rep.Transfer(0)
+		n.rep.transfers.request(0)
 		n.drain()
 	case x < 65 && n.up():
 		if n.gone == nil {

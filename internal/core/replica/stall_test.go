@@ -46,7 +46,7 @@ func TestLeaderWithStalledDisk(t *testing.T) {
 
 	// It gets no leadership, whoever asks for it, and disturbs nobody.
 	term := next.rep.basic.GetTerm()
-	if why := next.rep.Transfer(old.self.ID); why != nil && why.Code != "no_candidate" {
+	if why := next.rep.transfers.request(old.self.ID); why != nil && why.Code != "no_candidate" {
 		t.Error(why)
 	}
 	w.ticks(100)

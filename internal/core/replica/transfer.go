@@ -30,11 +30,9 @@ type transfers struct {
 
 func (t *transfers) startTerm() { t.target, t.slowWrites = 0, slowWrites{} }
 
-// Transfer starts a leadership transfer to the voter with the given ID or, if the ID
+// request starts a leadership transfer to the voter with the given ID or, if the ID
 // is 0, to the voter with the longest log. It returns nil, or the reason why the
 // transfer can't start. The caller learns of success by watching for a new leader.
-func (r *Replica) Transfer(to cluster.NodeID) *event.Reason { return r.transfers.request(to) }
-
 func (t *transfers) request(to cluster.NodeID) *event.Reason {
 	if t.termStart == 0 {
 		return new(diagnose.NotLeader())
@@ -62,7 +60,7 @@ func (t *transfers) request(to cluster.NodeID) *event.Reason {
 	return nil
 }
 
-// TransferReply calls [Replica.Transfer], and returns its result as the response to a request.
+// TransferReply starts a leadership transfer as [transfers.request] does, and returns the response to a request for it.
 func (r *Replica) TransferReply(to cluster.NodeID) wire.ChangeReply { return r.transfers.reply(to) }
 
 func (t *transfers) reply(to cluster.NodeID) wire.ChangeReply {

@@ -14,7 +14,7 @@ func TestLostTransferIsRepeatedAtTheNextTick(t *testing.T) {
 	leader := w.elect(1)
 	w.ticks(2)
 	w.lose = lost(raftpb.MsgTimeoutNow)
-	leader.rep.Transfer(2)
+	leader.rep.transfers.request(2)
 	leader.drain()
 	w.settle()
 	w.heal()
@@ -31,7 +31,7 @@ func TestTransferWaitsUntilTheTargetHasTheLog(t *testing.T) {
 	w.ticks(2)
 	w.lose = func(_, to cluster.NodeID, m *raftpb.Message) bool { return to == 2 && m.GetType() == raftpb.MsgApp }
 	leader.proposeBytes([]byte("x"))
-	if why := leader.rep.Transfer(2); why != nil {
+	if why := leader.rep.transfers.request(2); why != nil {
 		t.Fatal(why.Text)
 	}
 	w.ticks(2)

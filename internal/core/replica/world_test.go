@@ -462,7 +462,7 @@ func (w *world) elect(id cluster.NodeID) *node {
 		if l := w.leader(); l == n {
 			return n.rep.leads() && n.rep.applied >= n.rep.termStart
 		} else if l != nil {
-			l.rep.Transfer(id)
+			l.rep.transfers.request(id)
 			l.drain()
 		} else {
 			_ = n.rep.raft.Campaign()
