@@ -161,7 +161,7 @@ func (n *Node) pruneAfter(release func()) error {
 	if _, err := onLoop(n.ctx, n, func() struct{} { release(); return struct{}{} }); err != nil {
 		return err
 	}
-	return n.cfg.Disk.Snapshots.Prune(1)
+	return n.cfg.Disk.Snapshots.Prune()
 }
 
 // makeRoomToTake implements member.Config.BeforeSnapshot.
@@ -240,13 +240,13 @@ func (n *Node) newMember() (*member.Member, error) {
 	snap := store.Newest()
 	restores := snap != nil && n.cfg.Disk.Opened < snap.Index // package repair has then verified snap
 	if restores && n.mustFreeToRestore(snap) {
-		if err := errors.Join(store.Prune(1), store.DiscardPartial()); err != nil {
+		if err := errors.Join(store.Prune(), store.DiscardPartial()); err != nil {
 			return nil, err
 		}
 	}
 	m, err := member.New(n.cfg.Config, runtime{n})
 	if restores && fsys.IsFull(err) {
-		_ = store.Prune(1) // make room for the next start; the estimate misses files outside the machine's directory
+		_ = store.Prune() // make room for the next start; the estimate misses files outside the machine's directory
 	}
 	return m, err
 }

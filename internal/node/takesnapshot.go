@@ -35,7 +35,7 @@ func (n *Node) TakeSnapshot(ctx context.Context) error {
 	for {
 		_, err := n.awaitSnapshot(ctx, index, func(_ *snapshot.Snapshot, release func()) { release() })
 		if err == nil {
-			return n.cfg.Disk.Snapshots.Prune(1)
+			return n.cfg.Disk.Snapshots.Prune()
 		}
 		if !errors.Is(err, live.ErrDiskFull) {
 			return err

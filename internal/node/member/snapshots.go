@@ -367,7 +367,7 @@ func (s *Snapshots) UseNewest() {
 
 func (s *Snapshots) prune() {
 	var err error
-	s.runtime.Later(func() { err = s.disk.Snapshots.Prune(1) }, func() {
+	s.runtime.Later(func() { err = s.disk.Snapshots.Prune() }, func() {
 		if err != nil {
 			s.runtime.Warn("an old snapshot could not be deleted", err)
 		}

@@ -130,7 +130,7 @@ func freeFullDisk(path string, fs fsys.FS) {
 	_, older := store.Space()
 	newest, onDisk := store.Newest(), fsys.TreeBytes(fs, dir.MachinePath()) > 0
 	if older > 0 && newest != nil && onDisk && store.Verify(newest, snapshot.FullSpeed) == nil {
-		_ = store.Prune(1)
+		_ = store.Prune()
 	}
 }
 

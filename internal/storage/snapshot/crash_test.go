@@ -109,7 +109,7 @@ func (st story) run(m *member, src *Snapshot) error {
 	if err := st.tell(m, src); err != nil {
 		return err
 	}
-	return m.s.Prune(1)
+	return m.s.Prune()
 }
 
 // begin is the disk on which the story begins, all of it durable.

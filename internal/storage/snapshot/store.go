@@ -173,13 +173,13 @@ func (s *Store) acquireLocked(snap *Snapshot) func() {
 	})
 }
 
-// Prune deletes old snapshots. It keeps the newest max(keep, 1) snapshots, and all that
-// are acquired. It also deletes a partly received snapshot that is outdated.
-func (s *Store) Prune(keep int) error {
+// Prune deletes old snapshots. It keeps the newest snapshot, and all that are acquired. It also deletes a partly
+// received snapshot that is outdated.
+func (s *Store) Prune() error {
 	var old, kept []*Snapshot
 	s.mu.Lock()
 	for i, snap := range s.snapshots {
-		if i < len(s.snapshots)-max(keep, 1) && snap.refs == 0 {
+		if i < len(s.snapshots)-1 && snap.refs == 0 {
 			old = append(old, snap)
 		} else {
 			kept = append(kept, snap)

@@ -166,20 +166,20 @@ func TestPrune(t *testing.T) {
 	}
 	release := s.Acquire(images[1])
 	second := s.Acquire(images[1])
-	if err := s.Prune(2); err != nil {
+	if err := s.Prune(); err != nil {
 		t.Fatal(err)
 	}
-	if l := names(t, s); len(l) != 3 {
+	if l := names(t, s); len(l) != 2 {
 		t.Fatalf("left: %q", l)
 	}
 	sameContents(t, images[1], someContents(1))
 	release()
 	release() // counts once
-	if err := s.Prune(2); err != nil || len(names(t, s)) != 3 {
+	if err := s.Prune(); err != nil || len(names(t, s)) != 2 {
 		t.Fatalf("%v, left: %q", err, names(t, s))
 	}
 	second()
-	if err := s.Prune(0); err != nil {
+	if err := s.Prune(); err != nil {
 		t.Fatal(err)
 	}
 	if l := names(t, s); len(l) != 1 || s.Newest() != images[4] {
