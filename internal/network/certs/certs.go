@@ -117,9 +117,9 @@ func (h *Handshake) ServerConfig(minVersion uint16) *tls.Config {
 // ClientConfig returns the TLS configuration for dialling host. Unless Port.Public is set, the server's certificate
 // need not name the host, because members change their addresses. If there are no root CAs either, the connection is
 // encrypted but the server is not verified.
-func (h *Handshake) ClientConfig(minVersion uint16, host string) *tls.Config {
+func (h *Handshake) ClientConfig(host string) *tls.Config {
 	c := &tls.Config{
-		MinVersion: minVersion,
+		MinVersion: tls.VersionTLS13,
 		ServerName: host,
 		// Always send the client certificate. By default, package tls omits a certificate whose CA the server doesn't
 		// list, and the server then can't explain why it refuses the connection.

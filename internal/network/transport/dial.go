@@ -75,7 +75,7 @@ func (t *Transport) connectWith(ctx context.Context, dial dialFunc,
 		return nil, wire.Hello{}, err
 	}
 	stop := context.AfterFunc(short, func() { c.Close() })
-	peer, err := t.greetAcceptor(ctx, c, purpose, to)
+	peer, err := t.greetAcceptor(c, purpose, to)
 	if !stop() && err == nil {
 		err = short.Err()
 	}
@@ -91,7 +91,7 @@ func (t *Transport) connectWith(ctx context.Context, dial dialFunc,
 }
 
 // greetAcceptor performs the dialling side of the handshake: it sends this node's [wire.Hello] and reads the peer's.
-func (t *Transport) greetAcceptor(ctx context.Context, c *conn, purpose wire.Purpose, to cluster.NodeID) (wire.Hello, error) {
+func (t *Transport) greetAcceptor(c *conn, purpose wire.Purpose, to cluster.NodeID) (wire.Hello, error) {
 	own := t.cfg.Handler.Hello()
 	own.Purpose, own.To = purpose, to
 	if to != 0 && t.cfg.PeerName != nil {

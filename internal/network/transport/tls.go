@@ -32,7 +32,7 @@ func (t *Transport) dialTLS(ctx context.Context, addr string) (net.Conn, error) 
 	if err != nil {
 		return nil, err
 	}
-	c := &tlsConn{Conn: tls.Client(raw, own.ClientConfig(tls.VersionTLS13, host)), raw: raw, own: own}
+	c := &tlsConn{Conn: tls.Client(raw, own.ClientConfig(host)), raw: raw, own: own}
 	if err := c.HandshakeContext(ctx); err != nil {
 		err = c.explain(err)
 		raw.Close()

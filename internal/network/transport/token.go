@@ -93,7 +93,7 @@ func (t *Transport) dialWithToken(ctx context.Context, addr string) (net.Conn, e
 			}
 			c.issuer = id
 			// Verify the certificate: a token's or CA's ID is public, and doesn't prove that the peer has the secret.
-			return c.own.ClientConfig(tls.VersionTLS13, "").VerifyConnection(s)
+			return c.own.ClientConfig("").VerifyConnection(s)
 		},
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &c.own.Certificate, nil },
 	}
