@@ -2,10 +2,10 @@ package node
 
 import (
 	"context"
-	"sync"
 
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // termKey is the context key for the term to which proposals are restricted. The key includes the node, because a
@@ -39,16 +39,12 @@ func (n *Node) workingTerm(v *member.View) uint64 {
 }
 
 func (n *Node) leadTerm(ctx context.Context, term uint64, work func(context.Context, uint64)) {
-	var watching sync.WaitGroup
-	defer watching.Wait()
 	// Tag the context with the term. The context is canceled only shortly after the term ends, and without the tag, a
 	// command proposed in between would be forwarded to the next leader.
-	ctx, cancel := context.WithCancel(context.WithValue(ctx, termKey{n}, term))
-	defer cancel()
-	watching.Go(func() {
-		defer cancel()
+	ctx, stop := wait.Go(context.WithValue(ctx, termKey{n}, term), func(ctx context.Context) {
 		_ = n.live.Wait(ctx, func(v *member.View) bool { return n.workingTerm(v) != term }) // an error ends the work too
 	})
+	defer stop()
 	// Apply all entries of earlier terms before calling work, which would otherwise act on stale state. On a leader,
 	// ReadIndex fails only if the term or the node has ended, so no retry is needed.
 	if _, err := n.ReadIndex(ctx); err == nil && ctx.Err() == nil && n.CheckState() == nil {

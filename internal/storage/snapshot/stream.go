@@ -102,17 +102,14 @@ func (s *stream) receiveChunk(limit int) ([]byte, error) {
 // withKeepalive calls f, and sends "wait" packets while f runs so that the sender does
 // not time out.
 func (s *stream) withKeepalive(f func() error) error {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	wg.Go(func() {
+	_, stop := wait.Go(context.Background(), func(ctx context.Context) {
 		for wait.Sleep(ctx, idleTimeout/3) == nil {
 			if s.send(packet{Wait: true}) != nil {
 				return // the next read or write fails too
 			}
 		}
 	})
+	defer stop()
 	return f()
 }
 

@@ -103,10 +103,7 @@ func (l *heldLock) acquire(ctx context.Context, name string, ttl int64) error {
 	l.inBackground(func(conn *client.Conn) error {
 		return conn.KeepAlive(l.held, l.lease, func(_ *pb.LeaseKeepAliveResponse, until time.Time) error {
 			l.until.Store(&until)
-			select {
-			case l.renewed <- struct{}{}:
-			default:
-			}
+			wait.Notify(l.renewed)
 			return nil
 		})
 	})

@@ -3,7 +3,6 @@ package cmdline
 import (
 	"context"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -19,19 +18,14 @@ func (p *Process) ShowElapsed(activity string) (stop func()) {
 	if !IsTerminal(p.Err) {
 		return func() {}
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	var printer sync.WaitGroup
-	printer.Go(func() {
+	_, stop = wait.Go(context.Background(), func(ctx context.Context) {
 		for start := time.Now(); wait.Sleep(ctx, 2*time.Second) == nil; {
 			if !progressShown.Swap(false) {
 				Printf(p.Err, "still %s, after %s\n", activity, time.Since(start).Round(time.Second))
 			}
 		}
 	})
-	return func() {
-		cancel()
-		printer.Wait()
-	}
+	return stop
 }
 
 // NewProgress returns a function that prints a line to standard error, at most once a second. It prints nothing in the
