@@ -151,22 +151,12 @@ func (c *contextWriter) Write(p []byte) (int, error) {
 	}
 	// Wait briefly for the pending Write, and then interrupt it with a deadline if possible. The caller may use w as
 	// soon as Backup returns.
-	if d, ok := c.w.(interface{ SetWriteDeadline(time.Time) error }); !closedWithin(done, writeGrace) && ok {
+	if d, ok := c.w.(interface{ SetWriteDeadline(time.Time) error }); !receiveWithin(done, writeGrace) && ok {
 		if d.SetWriteDeadline(time.Now()) == nil {
-			closedWithin(done, writeGrace)
+			receiveWithin(done, writeGrace)
 		}
 	}
 	return 0, c.ctx.Err()
-}
-
-// closedWithin waits until c is closed or the timeout has passed, and reports whether c is closed.
-func closedWithin(c <-chan struct{}, timeout time.Duration) bool {
-	select {
-	case <-c:
-		return true
-	case <-time.After(timeout):
-		return false
-	}
 }
 
 // Safeguards returns what a cluster that is restored from this one must keep, as of the applied index.

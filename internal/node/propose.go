@@ -234,7 +234,7 @@ func (n *Node) proposeOnce(
 		timeout = n.live.ElectionTimeout
 	}
 	o, err := outcomes{unknown: len(cmds)}, live.ErrUnknownOutcome
-	if p.finishesWithin(timeout) {
+	if receiveWithin(p.done, timeout) {
 		o, err = p.outcomes(results)
 	}
 	if err != nil && n.callbacks.inApplier() {

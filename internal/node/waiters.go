@@ -69,15 +69,15 @@ func (p *proposal) refuse(err error) {
 	p.done <- struct{}{}
 }
 
-// finishesWithin waits until p is finished, and returns false if the timeout passes first.
-func (p *proposal) finishesWithin(timeout time.Duration) bool {
+// receiveWithin receives from c, and returns false if the timeout passes first. The timeout may be zero.
+func receiveWithin(c <-chan struct{}, timeout time.Duration) bool {
 	select {
-	case <-p.done:
+	case <-c:
 		return true
 	default:
 	}
 	select {
-	case <-p.done:
+	case <-c:
 		return true
 	case <-time.After(timeout):
 		return false
