@@ -11,7 +11,6 @@ import (
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node"
-	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/startup"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/statemachine"
@@ -82,34 +81,32 @@ func (c Config) nodeConfig() node.Config {
 	self := wire.Identity{Name: c.Name, PeerAddr: c.PeerAdvertise, Zone: c.Zone, NodeRole: c.Role, WitnessToken: c.witnessToken().ID}
 	self.ClientAddr, self.ClientMore, _ = strings.Cut(c.ClientAdvertise, ",")
 	return node.Config{
-		Config: member.Config{
-			Self:             self,
-			Cluster:          c.Cluster,
-			Mode:             c.mode(),
-			Seeds:            c.Seeds,
-			Expect:           c.Expect,
-			Version:          Version,
-			Tokens:           c.tokens(),
-			Features:         c.features(),
-			Heartbeat:        c.HeartbeatInterval,
-			ElectionTicks:    int(c.ElectionTimeout / c.HeartbeatInterval),
-			Policy:           c.Policy,
-			SnapshotLogBytes: c.SnapshotLogBytes,
-			MaxPendingBytes:  c.MaxPendingBytes,
-		},
-		SnapshotRate:    c.SnapshotSendBytesPerSecond,
-		MaxCommandBytes: c.MaxCommandBytes,
-		DiskSpace:       c.DiskSpace,
-		HashInterval:    cmp.Or(c.HashInterval, 10*time.Second),
-		ScrubInterval:   c.ScrubInterval,
-		Network:         c.Network,
-		Discovery:       c.Discovery,
-		Logger:          c.Logger,
-		OnEvent:         c.OnEvent,
-		OnRoundTrip:     c.OnRoundTrip,
-		Answer:          c.Answer,
-		RefusedError:    func(code, reason string) error { return &RefusedError{code, reason} },
-		AnswerError:     func(from cluster.NodeID, text string) error { return &AnswerError{from, text} },
+		Self:             self,
+		Cluster:          c.Cluster,
+		Mode:             c.mode(),
+		Seeds:            c.Seeds,
+		Expect:           c.Expect,
+		Version:          Version,
+		Tokens:           c.tokens(),
+		Features:         c.features(),
+		Heartbeat:        c.HeartbeatInterval,
+		ElectionTicks:    int(c.ElectionTimeout / c.HeartbeatInterval),
+		Policy:           c.Policy,
+		SnapshotLogBytes: c.SnapshotLogBytes,
+		MaxPendingBytes:  c.MaxPendingBytes,
+		SnapshotRate:     c.SnapshotSendBytesPerSecond,
+		MaxCommandBytes:  c.MaxCommandBytes,
+		DiskSpace:        c.DiskSpace,
+		HashInterval:     cmp.Or(c.HashInterval, 10*time.Second),
+		ScrubInterval:    c.ScrubInterval,
+		Network:          c.Network,
+		Discovery:        c.Discovery,
+		Logger:           c.Logger,
+		OnEvent:          c.OnEvent,
+		OnRoundTrip:      c.OnRoundTrip,
+		Answer:           c.Answer,
+		RefusedError:     func(code, reason string) error { return &RefusedError{code, reason} },
+		AnswerError:      func(from cluster.NodeID, text string) error { return &AnswerError{from, text} },
 	}
 }
 

@@ -13,8 +13,6 @@ import (
 	"strings"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/version"
-
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/server/internal/clientport/access"
@@ -33,8 +31,8 @@ const etcdClusterVersion = "3.7.0"
 
 func versions() etcdapi.Versions {
 	return etcdapi.Versions{
-		Versions: version.Versions{Server: EtcdVersion, Cluster: etcdClusterVersion, Storage: etcdClusterVersion},
-		Muster:   muster.Version,
+		Server: EtcdVersion, Cluster: etcdClusterVersion, Storage: etcdClusterVersion,
+		Muster: muster.Version,
 	}
 }
 

@@ -11,7 +11,6 @@ import (
 
 	"github.com/musterhq/muster/internal/kv/auth"
 	"github.com/musterhq/muster/internal/kv/engine"
-	"github.com/musterhq/muster/internal/kv/etcdsnap"
 	"github.com/musterhq/muster/internal/kv/journal"
 )
 
@@ -90,7 +89,7 @@ type journalEntry struct {
 
 // beginEntry starts to collect what a command changes, for its entry in the journal that backups read.
 func (a *applier) beginEntry(stamp int64) {
-	a.entry = journalEntry{Entry: journal.Entry{Stamp: stamp, Leases: a.entry.Leases[:0], Revoked: a.entry.Revoked[:0]}}
+	a.entry = journalEntry{Stamp: stamp, Leases: a.entry.Leases[:0], Revoked: a.entry.Revoked[:0]}
 }
 
 // endEntry adds the entry of an accepted command to the backup journal, if the command has changed something.
@@ -109,7 +108,7 @@ func (a *applier) journalAuth(next *Auth, changed []auth.Write) {
 	if !a.journal.On || len(changed) == 0 {
 		return
 	}
-	c := &journal.AuthChange{Auth: etcdsnap.Auth{Enabled: next.Enabled(), Revision: next.Revision()}}
+	c := &journal.AuthChange{Enabled: next.Enabled(), Revision: next.Revision()}
 	users, roles := auth.Names(changed)
 	for _, name := range users {
 		if u, exists := next.User(name); exists {

@@ -14,7 +14,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -182,9 +181,7 @@ func assemble(dir string, opt Founder, write func(dir string) (Content, error)) 
 			return err
 		}
 		return d.SaveState(member.State{
-			Durable: formation.Durable{
-				Stage: wire.InCluster, Genesis: raw, ClusterID: out.ClusterID, Founded: true, Backup: out.Backup,
-			},
+			Stage: wire.InCluster, Genesis: raw, ClusterID: out.ClusterID, Founded: true, Backup: out.Backup,
 			Restored: &member.Restored{
 				Genesis: raw, Seeds: opt.Seeds, Term: c.Term, Origin: c.Origin,
 				Safeguards: kept.Voters > 0, Keyring: kept.Keyring != "",

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/replicated"
@@ -42,7 +41,8 @@ func JoinedState(all *replicated.Membership, name string) State {
 	return State{
 		NodeRole:     self.NodeRole,
 		WitnessToken: self.WitnessToken,
-		Durable:      formation.Durable{Stage: wire.InCluster, ClusterID: all.ID},
+		Stage:        wire.InCluster,
+		ClusterID:    all.ID,
 		Hint:         all,
 		Generation:   all.Generation,
 		Features:     all.Features,
