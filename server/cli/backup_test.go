@@ -365,6 +365,19 @@ func TestRestoreFromS3(t *testing.T) {
 	if o.decode(cmdline.ExitOK, again+" --data-dir "+t.TempDir(), &second); first.Revision != 2 || first.Backup != second.Backup {
 		t.Errorf("restored %+v, and then %+v", first, second)
 	}
+
+	// A series that can't be read may be the newer one.
+	denied := archive.SeriesName("muster", strings.Repeat("a", 32))
+	s3.Write("a/"+denied+"/origin.json", nil)
+	s3.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if strings.Contains(r.URL.String(), denied) {
+			s3test.Refuse(w, r, http.StatusForbidden, "AccessDenied")
+		} else {
+			next.ServeHTTP(w, r)
+		}
+	})
+	o.try(cmdline.ExitUsage, "restore --data-dir "+t.TempDir()+" --from "+to, denied, "Choose one")
+	o.try(cmdline.ExitOK, again+" --data-dir "+t.TempDir())
 }
 
 func TestOfSeveralSeriesNoneIsGuessed(t *testing.T) {

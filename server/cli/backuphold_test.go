@@ -87,20 +87,29 @@ func TestVerifyFromFailsForAGap(t *testing.T) {
 	})
 }
 
-func TestASeriesThatContainsAnotherIsSelectedByItsPath(t *testing.T) {
+func TestNestedSeriesIsNeverPassedOver(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
-		to := t.TempDir()
+		to, other := t.TempDir(), t.TempDir()
 		o, _ := backedUp(t, to, "")
 		entries, err := os.ReadDir(to)
 		if err != nil {
 			t.Fatal(err)
 		}
-		outer := filepath.Join(to, entries[0].Name())
-		inner := filepath.Join(outer, entries[0].Name())
-		o.try(cmdline.ExitOK, "backup set --to "+outer)
+		series := entries[0].Name()
+		outer, inner := filepath.Join(to, series), filepath.Join(to, series, series)
+		o.try(cmdline.ExitOK, "backup set --to "+other)
 		o.putAndBackUp("1", time.Second)
-		o.try(cmdline.ExitOK, "backup verify --from "+to, "may be newer", inner)
+		o.try(cmdline.ExitOK, "backup off")
+		if err := os.Rename(filepath.Join(other, series), inner); err != nil {
+			t.Fatal(err)
+		}
+		restore := func() string { return "restore --data-dir " + t.TempDir() + " --from " }
+		o.try(cmdline.ExitUsage, restore()+to, "Choose one", inner)
+		o.try(cmdline.ExitUsage, restore()+outer, "--at-revision", inner)
+		o.try(cmdline.ExitOK, restore()+outer+" --at-revision 1")
+		o.try(cmdline.ExitOK, restore()+inner)
+		o.try(cmdline.ExitUsage, "backup verify --from "+to, "Choose one", inner)
 		o.try(cmdline.ExitOK, "backup list --from "+to, inner)
 		o.try(cmdline.ExitOK, "backup verify --from "+outer, "revision 1 of", inner)
 		o.try(cmdline.ExitOK, "backup verify --from "+inner, "revision 2 of")

@@ -377,6 +377,11 @@ func TestAutoRestoreRefuses(t *testing.T) {
 			time.Sleep(6 * time.Minute)
 			awaitReason(t, h, reasoncode.AutoRestoreWouldFail, "no private key")
 		}, "no private key"},
+		"a series inside of the series": {func(t *testing.T, _ *servertest.Cluster, h *servertest.Host) {
+			ctx, dir, all := openShared(t, h)
+			_, err := archive.Mark(ctx, dir, path.Join(all[0].Name, all[0].Name))
+			check(t, err)
+		}, "may be newer"},
 		"no full backup": {remove(".full"), "no full backup"},
 		"no origin":      {remove("origin.json"), "origin.json"},
 		"missing changes": {func(t *testing.T, c *servertest.Cluster, h *servertest.Host) {

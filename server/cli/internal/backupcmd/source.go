@@ -55,6 +55,8 @@ type Source struct {
 	Name     string        // of the series, also if the target is the folder of the series
 	Uploaded archive.Point // the newest state that the cluster has uploaded; zero with --from
 
+	unreadable bool // FindSeries has left out a series that it can't read
+
 	periods []period // the current series, and then the earlier ones
 	used    int      // the index in periods that Target, Series, Name and Uploaded describe
 
@@ -225,22 +227,21 @@ func (b *Source) openTarget(ctx context.Context) error {
 		all = filled
 	}
 	// The newest state is in the series that has replaced all others.
+	choices := all
 	var earlier []archive.Earlier
 	if newest, err := archive.Lineage(all).Newest(); err == nil {
 		if line := lineage.Earlier(newest); !b.isAmbiguous(all, line) {
 			all, earlier = []*archive.Series{newest}, line
 		}
 	}
-	if len(all) > 1 && all[0].Name != "" {
-		return b.errSeveralSeries(all)
-	}
-	if len(all) > 1 { // no other path selects the outer series
+	if len(all) > 1 || len(lineage.Nested()) > 0 || b.unreadable {
+		// No other path selects a series that contains others, so a command without --at must be able to read it.
+		if all[0].Name != "" || b.Flags.Lookup("at") != nil && len(b.MomentFlags()) == 0 {
+			return b.errSeveralSeries(choices)
+		}
 		cmdline.Printf(b.Process.Err, "warning: this reads the series in %s itself. Its folder contains other series, which may be newer:",
 			b.Config.Location)
-		fmt.Fprintln(b.Process.Err, b.describeChoices(all[1:]))
-	}
-	for _, nested := range b.NestedLocations(all[0]) {
-		cmdline.Printf(b.Process.Err, "warning: this series contains another, which may be newer; select that with --from %s\n", wording.ShellQuote(nested))
+		fmt.Fprintln(b.Process.Err, b.describeChoices(choices[1:]))
 	}
 	b.periods = []period{{name: path.Base(b.Location(all[0])), target: b.Target, series: all[0]}}
 	for _, e := range earlier {
@@ -280,7 +281,7 @@ func (b *Source) FindSeries(ctx context.Context) (all []*archive.Series, err err
 		err = fmt.Errorf("there are no backups in %s", b.Config.Location)
 	case err != nil && len(all) > 0 && (all[0].Name == "" || errors.Is(err, fs.ErrPermission)):
 		cmdline.Printf(b.Process.Err, "warning: a folder that may hold another series can't be read: %v\n", err)
-		err = nil
+		b.unreadable, err = errors.Is(err, archive.ErrUnreadableSeries), nil
 	}
 	return all, err
 }
@@ -334,12 +335,12 @@ func (b *Source) describeChoices(all []*archive.Series) (text string) {
 }
 
 func (b *Source) errSeveralSeries(all []*archive.Series) error {
-	n := len(all)
-	for _, s := range all {
-		n += len(s.Nested)
+	hint := "Choose one:" + b.describeChoices(all)
+	if all[0].Name == "" {
+		hint += "\nThe first contains the others. To choose it, also add --at-revision."
 	}
-	return cmdline.WithHint(cmdline.Usagef("%s has %d series of backups, and muster does not guess which one you mean",
-		b.Config.Location, n), "Choose one:"+b.describeChoices(all))
+	return cmdline.WithHint(cmdline.Usagef("%s has several series of backups, and muster does not guess which one you mean",
+		b.Config.Location), hint)
 }
 
 // readOptions returns the options for reading the backup storage directly. With them, the command waits and retries

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -29,6 +30,9 @@ var generatedName = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^(.+)-[0-9a-f]{32}-[0-9a-f]{8}$`)
 })
 
+// hasSeriesName reports whether a folder is named as a cluster names its series. That shows even if it can't be read.
+func hasSeriesName(folder string) bool { return generatedName().MatchString(path.Base(folder)) }
+
 // FindLineage returns the series of the cluster with the given name. A series without an origin counts, unless the name
 // of its folder shows that it is another cluster's, or it has no backups.
 func FindLineage(ctx context.Context, t target.Target, cluster string) (Lineage, error) {
@@ -36,17 +40,17 @@ func FindLineage(ctx context.Context, t target.Target, cluster string) (Lineage,
 		m := generatedName().FindStringSubmatch(folder)
 		return m == nil || m[1] == folderPrefix(cluster)
 	}, func(folder string, err error) bool { // such as the recycle bin of a file server
-		return folder != "" && !generatedName().MatchString(folder) && errors.Is(err, fs.ErrPermission)
+		return folder != "" && !hasSeriesName(folder) && errors.Is(err, fs.ErrPermission)
 	})
 	return slices.DeleteFunc(all, func(s *Series) bool {
 		return s.Origin == nil && s.isEmpty() || s.Origin != nil && s.Origin.Cluster != cluster
 	}), err
 }
 
-// Filled returns the series of l that have backups, or are known to have had some.
+// Filled returns the series of l that have backups or a nested series, or are known to have had backups.
 func (l Lineage) Filled() Lineage { return slices.DeleteFunc(slices.Clone(l), (*Series).isEmpty) }
 
-func (s *Series) isEmpty() bool { return len(s.Fulls)+len(s.Changes)+len(s.Missing) == 0 }
+func (s *Series) isEmpty() bool { return len(s.Fulls)+len(s.Changes)+len(s.Missing)+len(s.Nested) == 0 }
 
 // ID returns the name under which other series refer to s, even if its folder was renamed.
 func (s *Series) ID() string { return cmp.Or(s.Origin, &Origin{Series: s.Name}).Series }
@@ -69,6 +73,14 @@ func (s *Series) End() (e End) {
 		}
 	}
 	return e
+}
+
+// Nested returns the folders of the series that are inside of those in l. They may be newer than all in l.
+func (l Lineage) Nested() (folders []string) {
+	for _, s := range l {
+		folders = append(folders, s.Nested...)
+	}
+	return folders
 }
 
 // Names returns the folders of the series, as text for a message.

@@ -3,6 +3,7 @@ package archive
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path"
 	"slices"
 	"time"
@@ -124,6 +125,9 @@ func FindFull(ctx context.Context, t target.Target, name string) (f File, found 
 	return f, found, err
 }
 
+// ErrUnreadableSeries is wrapped by the error of [FindSeries] if a folder that can't be read has the name of a series.
+var ErrUnreadableSeries = errors.New("a series can't be read")
+
 // FindSeries returns the backups of each cluster on t, sorted by name. t may also be the folder of a single cluster. If
 // some folders can't be read, it returns the others together with an error.
 func FindSeries(ctx context.Context, t target.Target) ([]*Series, error) {
@@ -154,6 +158,8 @@ func findSeries(
 			}
 			if harmless(name, errs[i]) {
 				errs[i] = nil
+			} else if errs[i] != nil && hasSeriesName(name) {
+				errs[i] = fmt.Errorf("%w: %w", ErrUnreadableSeries, errs[i])
 			}
 			return nil
 		})
@@ -179,7 +185,7 @@ func readIfSeries(ctx context.Context, t target.Target, name string, content tar
 		}
 	}
 	for _, folder := range content.Folders {
-		if name != "" && mayBeSeries(path.Base(folder)) && IsSeries(ctx, t, folder) {
+		if name != "" && mayBeSeries(path.Base(folder)) && (hasSeriesName(folder) || IsSeries(ctx, t, folder)) {
 			s.Nested = append(s.Nested, folder)
 		}
 	}

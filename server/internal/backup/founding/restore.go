@@ -55,6 +55,10 @@ func (g *growth) remaining(s *archive.Series, now time.Time) time.Duration {
 
 // newest returns the series that an automatic restore uses, and the options for reading it.
 func (f *founding) newest(all archive.Lineage) (s *archive.Series, read archive.ReadOptions, err error) {
+	if nested := all.Nested(); len(nested) > 0 {
+		return nil, read, fmt.Errorf("the series %s is inside of another, and may be newer; move it up one folder, "+
+			"or choose one with `muster restore --from`", nested[0])
+	}
 	if s, err = all.Newest(); err != nil {
 		return nil, read, fmt.Errorf("%w; keep the right series, and move the others of this name out of the target", err)
 	}

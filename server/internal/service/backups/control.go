@@ -103,6 +103,9 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 		if err := refuseTarget(probes, p.Separate); err != nil {
 			return nil, err
 		}
+		if err := refuseNew(probes, old.Settings, p.Settings); err != nil {
+			return nil, err
+		}
 		if err := refusePlain(probes); err != nil && !sameTarget {
 			return nil, err
 		}
@@ -179,6 +182,19 @@ func refuseTarget(probes []probe, separate bool) error {
 	case len(folders) > 1:
 		return refusal(fmt.Sprintf("nothing was changed, because the members don't share the target: %s; mount the same share "+
 			"on all members, or add --separate-directories if each is meant to have its own directory", folders))
+	}
+	return nil
+}
+
+// refuseNew returns an error if the probes show that a change from old to next is unsafe. A cluster that has such
+// settings already gets only a warning, so that its backups go on.
+func refuseNew(probes []probe, old, next Settings) error {
+	moved := !next.HasAddressOf(old)
+	for _, p := range probes {
+		if p.IsSeries && moved {
+			return refusal("nothing was changed, because the target is the folder of a series, which would hide the new " +
+				"backups from a restore; choose the folder above it, or another one")
+		}
 	}
 	return nil
 }

@@ -48,6 +48,8 @@ type probeResponse struct {
 	Warning string `json:"warning,omitempty"`
 	Missing bool   `json:"missing,omitempty"` // the member doesn't see probeRequest.Seek
 	Mounted bool   `json:"mounted,omitempty"` // see isMounted
+	// IsSeries is set if the target is itself the folder of a series. Release 0.6.0 only warns of that.
+	IsSeries bool `json:"is_series,omitempty"`
 	// Encrypted says which series on the target has encrypted backups. Unreadable says why that is unknown. Both are
 	// empty if the search did not end in time; the uploader repeats it without a timeout.
 	Encrypted  string `json:"encrypted,omitempty"`
@@ -207,7 +209,7 @@ func (s *backups) probeTarget(ctx context.Context, req *probeRequest) (resp prob
 	resp.Mounted = s.isMounted(req.Target)
 	var warnings []string
 	if req.Exercise > 0 {
-		if req.Series != "" && archive.IsSeries(ctx, t, "") {
+		if resp.IsSeries = archive.IsSeries(ctx, t, ""); resp.IsSeries {
 			warnings = append(warnings, "the target is itself the folder of a series, so the backups go to a new folder "+
 				"inside of it: you probably mean the folder above")
 		}

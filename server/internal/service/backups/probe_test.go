@@ -15,6 +15,8 @@ import (
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/server/internal/backup/target"
 	"github.com/musterhq/muster/server/internal/service/backups"
 )
 
@@ -130,11 +132,25 @@ func TestSetRefusesATargetThatCannotBeRead(t *testing.T) {
 	})
 }
 
-func TestSetWarnsOfATargetThatIsASeries(t *testing.T) {
+func TestSetRefusesANewTargetThatIsASeries(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		c := newCluster(t, 1, nil)
 		settings := c.settings()
-		settings.Location = filepath.Join(c.dir, c.set(settings).Series)
+		series := c.set(settings).Series
+		nested := settings
+		nested.Location = filepath.Join(c.dir, series)
+		if _, err := c.client().Set(c.context(), nested); !strings.Contains(fmt.Sprint(err), "folder of a series") {
+			t.Errorf("got %v", err)
+		}
+
+		// A cluster that has such a target already may keep it.
+		dir, err := target.Open(c.context(), settings.Config, target.Options{})
+		c.check(err)
+		defer dir.Close()
+		_, err = archive.Mark(c.context(), dir, "")
+		c.check(err)
+		_, err = c.client().Off(c.context())
+		c.check(err)
 		changed, err := c.client().Set(c.context(), settings)
 		if err != nil || !strings.Contains(fmt.Sprint(changed.Warnings), "folder of a series") {
 			t.Errorf("got %q, %v", changed.Warnings, err)
