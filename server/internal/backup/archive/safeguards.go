@@ -141,8 +141,9 @@ func NewestSafeguards(ctx context.Context, t target.Target, series string) (*clu
 // of release 0.6.0. OtherKeyrings comes from the series beside and inside it. c is the configuration of t, with which
 // ReadSafeguards opens the parent folder if t is the series itself.
 //
-// A restore needs access only to its own series. So ReadSafeguards calls warn and continues if it may not read another
-// folder. Any other failure is an error, because a file that can't be read may revoke credentials.
+// Credentials may be limited to one series, and a parent folder may contain anything. So ReadSafeguards calls warn and
+// continues if it may not list the parent, or read a folder that is not known to be a series. Any other failure is an
+// error, because a file that can't be read may revoke credentials.
 func ReadSafeguards(
 	ctx context.Context, t target.Target, of *Series, c target.Config, opt target.Options, warn func(error),
 ) (*clusterapi.Safeguards, error) {
@@ -166,9 +167,11 @@ func ReadSafeguards(
 		if t, err = target.Open(ctx, c, opt); err == nil {
 			defer t.Close()
 			err = n.search(ctx, t, "")
+		} else {
+			err = n.tolerate(err)
 		}
 	}
-	if err = n.tolerate(err); err != nil {
+	if err != nil {
 		return nil, fmt.Errorf("look for later revocations in the other backups: %w", err)
 	}
 	if n.refused != nil {
@@ -215,11 +218,13 @@ func (n *neighbors) search(ctx context.Context, t target.Target, folder string) 
 			continue
 		}
 		s, err := NewestSafeguards(ctx, t, name)
-		if errors.Is(err, ErrDamaged) {
+		switch {
+		case err == nil:
+		case errors.Is(err, ErrDamaged):
 			return fmt.Errorf("%w; to restore without its revocations, move %s away", err, safeguardsPath(t, name))
-		}
-		// Continue if the target works and the folder is not known to be a series. A parent folder may contain anything.
-		if err != nil && (IsSeries(ctx, t, name) || n.tolerate(err) != nil && !ConcernsOneFile(ctx, t, folder, err)) {
+		case hasSeriesName(name) || IsSeries(ctx, t, name):
+			return fmt.Errorf("%w; make the series %s readable, or move it away to restore without its revocations", err, name)
+		case n.tolerate(err) != nil && !ConcernsOneFile(ctx, t, folder, err): // the whole target fails
 			return err
 		}
 		if s != nil && s.Keyring != "" && s.Keyring != n.own.Keyring {

@@ -1,10 +1,14 @@
 package archive
 
 import (
+	"context"
 	"errors"
+	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	clusterapi "github.com/musterhq/muster/cluster"
@@ -59,5 +63,55 @@ func TestRestoreReadsTheSafeguardsOfNeighbors(t *testing.T) {
 			t.Errorf("with damage in %s: %v", series, err)
 		}
 		os.Remove(name)
+	}
+}
+
+// denying is a target that refuses to list one folder, or to open the files below one.
+type denying struct {
+	target.Target
+	list, open string
+}
+
+func (d denying) ReadDir(ctx context.Context, folder, after string, limit int) (target.Page, error) {
+	if folder == d.list {
+		return target.Page{}, fs.ErrPermission
+	}
+	return d.Target.ReadDir(ctx, folder, after, limit)
+}
+
+func (d denying) Open(ctx context.Context, name string, offset int64) (io.ReadCloser, error) {
+	if strings.HasPrefix(name, d.open+"/") {
+		return nil, fs.ErrPermission
+	}
+	return d.Target.Open(ctx, name, offset)
+}
+
+// A later series may have revoked a cluster token, which the restore would otherwise make root again.
+func TestRestoreFailsIfAnotherSeriesCannotBeRead(t *testing.T) {
+	ctx := t.Context()
+	top := must(target.Open(ctx, target.Config{Location: t.TempDir()}, target.Options{}))
+	later := SeriesName("prod", strings.Repeat("a", 32))
+	for _, folder := range []string{"own", later, "renamed", "recycle"} {
+		if err := WriteSafeguards(ctx, top, folder, clusterapi.Safeguards{Voters: 1, Keyring: folder}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	must(Mark(ctx, top, "renamed"))
+	for _, c := range []struct {
+		list, open string
+		fails      bool
+	}{
+		{later + "/safeguards", later, true},
+		{"-", later, true},
+		{"-", "renamed/safeguards", true},
+		{"recycle/safeguards", "recycle", false},
+		{"", later, false}, // credentials for one prefix
+	} {
+		warned := false
+		_, err := ReadSafeguards(ctx, denying{top, c.list, c.open}, &Series{Name: "own"}, target.Config{}, target.Options{},
+			func(error) { warned = true })
+		if (err != nil) != c.fails || warned == c.fails {
+			t.Errorf("%+v: got %v, and a warning: %t", c, err, warned)
+		}
 	}
 }
