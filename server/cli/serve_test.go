@@ -157,7 +157,7 @@ func TestFirstLogLineNamesVersionAndAddresses(t *testing.T) {
 		"--single", "--statefulset",
 		"--etcd-flags --log-format=text --listen-peer-urls http://127.0.0.1:2380 --listen-client-urls http://127.0.0.1:2379",
 	} {
-		env := []string{"MUSTER_ZOME=mistyped", "MUSTER_TOKEN=invalid"}
+		env := []string{"MUSTER_UNKNOWN=warning", "MUSTER_TOKEN=invalid"}
 		_, _, stderr := runMuster(env, strings.Fields("serve "+mode+" --data-dir "+t.TempDir())...)
 		first, _, _ := strings.Cut(stderr, "\n")
 		if !strings.Contains(first, want) || !strings.HasSuffix(first, "127.0.0.1:2379") {

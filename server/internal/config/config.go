@@ -24,6 +24,11 @@ func Variable(flag string) string {
 	return prefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
+// flagName is the inverse of [Variable].
+func flagName(variable string) string {
+	return strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(variable, prefix), "_", "-"))
+}
+
 // Environment returns the variables in environ, which is in the form of os.Environ.
 // It removes the "\r" that ends values from files with Windows line endings.
 func Environment(environ []string) map[string]string {
@@ -44,13 +49,20 @@ func SetFromVariable(f *pflag.Flag, variable, value string) error {
 }
 
 // Load fills in the flags not given on the command line, first from the environment and then from the --config file. If
-// a source has errors, Load returns them all and stops. The caller should log the warnings.
+// a source has errors, Load returns them all. An unknown variable is an error if it resembles a setting, and otherwise
+// a warning, which the caller should log.
 func Load(flags *pflag.FlagSet, env map[string]string) (warnings []string, err error) {
-	warnings, err = loadEnvironment(flags, env)
+	warnings, err = checkVariables(flags, env)
+	return warnings, errors.Join(err, LoadKnown(flags, env))
+}
+
+// LoadKnown is like [Load], but ignores unknown variables.
+func LoadKnown(flags *pflag.FlagSet, env map[string]string) error {
+	err := loadEnvironment(flags, env)
 	if path := flags.Lookup("config").Value.String(); err == nil && path != "" {
 		err = loadFile(flags, path)
 	}
-	return warnings, err
+	return err
 }
 
 // EtcdNames is the key of an annotation of the flag --etcd-flags, which lists the names of etcd's settings.
@@ -93,35 +105,20 @@ func NullText(flags *pflag.FlagSet, name string) (text string, ok bool) {
 	return strings.Join(texts, ""), ok
 }
 
-func loadEnvironment(flags *pflag.FlagSet, env map[string]string) (warnings []string, err error) {
-	known := slices.Clone(ClientFlags)
-	flags.VisitAll(func(f *pflag.Flag) { known = append(known, f.Name) })
+func loadEnvironment(flags *pflag.FlagSet, env map[string]string) error {
 	var errs []error
 	for _, variable := range slices.Sorted(maps.Keys(env)) {
-		name, ours := strings.CutPrefix(variable, prefix)
-		if !ours {
+		name := flagName(variable)
+		f := flags.Lookup(name)
+		if f == nil || Variable(name) != variable || f.Changed || env[variable] == "" {
 			continue
 		}
-		name = strings.ToLower(strings.ReplaceAll(name, "_", "-"))
-		f := flags.Lookup(name)
-		switch {
-		case !slices.Contains(known, name) || Variable(name) != variable:
-			// Unknown variables are not errors: Kubernetes sets MUSTER_PORT and others
-			// if there is a service named muster.
-			if IsEtcdSetting(flags, name) {
-				warnings = append(warnings, fmt.Sprintf("environment variable %s is unknown and was ignored; %s", variable, EtcdNamesHint))
-			} else if similar := Closest(name, known); similar != "" {
-				warnings = append(warnings, fmt.Sprintf("environment variable %s is unknown and was ignored; did you mean %s?",
-					variable, Variable(similar)))
-			}
-		case f != nil && !f.Changed && env[variable] != "":
-			_ = flags.SetAnnotation(name, sourceAnnotation, []string{variableSource + variable}) // the flag exists
-			if err := flags.Set(name, oneLine(f, env[variable])); err != nil {
-				errs = append(errs, fmt.Errorf("environment variable %s=%q: %w", variable, env[variable], ValueError(err)))
-			}
+		_ = flags.SetAnnotation(name, sourceAnnotation, []string{variableSource + variable}) // the flag exists
+		if err := flags.Set(name, oneLine(f, env[variable])); err != nil {
+			errs = append(errs, fmt.Errorf("environment variable %s=%q: %w", variable, env[variable], ValueError(err)))
 		}
 	}
-	return warnings, errors.Join(errs...)
+	return errors.Join(errs...)
 }
 
 func loadFile(flags *pflag.FlagSet, path string) error {

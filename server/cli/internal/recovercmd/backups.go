@@ -46,7 +46,7 @@ func (c *backupCheck) run(ctx context.Context, member *muster.Inspection) (resul
 	err = cmdline.Interruptible(ctx, func(ctx context.Context) error {
 		if c.timeout <= 0 {
 			result = notCompared(errors.New("--backup-timeout is 0"))
-		} else if _, err := config.Load(c.serve, c.env); err != nil {
+		} else if err := config.LoadKnown(c.serve, c.env); err != nil {
 			result = notCompared(err)
 		} else {
 			result = CompareBackups(ctx, member, c.flags, c.timeout)

@@ -1,6 +1,7 @@
 package serveflags_test
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -101,9 +102,43 @@ func TestEnvironmentFaultsAreNamed(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), `MUSTER_SINGLE="perhaps"`) {
 		t.Errorf("%v", err)
 	}
-	_, warnings, err := load(t, []string{"MUSTER_PEER_LISTN=x", "MUSTER_PORT_2379_TCP=tcp://1.2.3.4",
-		"MUSTER_PORT=x", "MUSTER_ENDPOINT=a:1"}, "")
-	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], "did you mean MUSTER_PEER_LISTEN?") {
+}
+
+// A variable that is ignored may leave a safeguard off.
+func TestMistypedVariablesAreRefused(t *testing.T) {
+	for name, hint := range map[string]string{
+		"MUSTER_PEER_LISTN":        "did you mean MUSTER_PEER_LISTEN?",
+		"MUSTER_BACKUP_ENCRYPT_T0": "did you mean MUSTER_BACKUP_ENCRYPT_TO?",
+		"MUSTER_BACKUP_ENCRYPT":    "did you mean MUSTER_BACKUP_ENCRYPT_TO?",
+		"MUSTER_ENCRYPT_TO":        "did you mean MUSTER_BACKUP_ENCRYPT_TO?",
+		"MUSTER_ROOT_PASSWORD":     "did you mean MUSTER_ROOT_PASSWORD_FILE?",
+		"MUSTER_token_file":        "did you mean MUSTER_TOKEN_FILE?",
+		"MUSTER_CLIENT_CERT_AUTH":  config.EtcdNamesHint,
+		"MUSTER_TRUSTED_CA_FILE":   config.EtcdNamesHint,
+		"MUSTER_BACKUP_RECIPIENTS": "--help-all",
+		"MUSTER_TLS_VERIFY":        "--help-all",
+	} {
+		_, _, err := load(t, []string{name + "=secret"}, "")
+		if text := fmt.Sprint(err); !strings.Contains(text, name) || !strings.Contains(text, hint) || strings.Contains(text, "secret") {
+			t.Errorf("%s: got %v, want %q", name, err, hint)
+		}
+	}
+}
+
+func TestVariablesOfOtherProgramsStopNoMember(t *testing.T) {
+	env := strings.Fields(`MUSTER_ENDPOINT=a:1 MUSTER_USER=a MUSTER_CACERT=a MUSTER_CERT=a MUSTER_KEY=a MUSTER_CHECK=true
+		MUSTER_CONTAINER=true MUSTER_HELP_ALL=false MUSTER_ROOT_PASSWORD= MUSTER_BACKUP_NAME=/web/muster-backup`)
+	for _, service := range []string{"MUSTER", "MUSTER_1", "MUSTER_PEER", "MUSTER_BACKUP", "MUSTER_TLS", "MUSTER_METRICS"} {
+		for link := range strings.FieldsSeq(`PORT SERVICE_HOST SERVICE_PORT SERVICE_PORT_PEER_TLS PORT_2380_TCP PORT_53_UDP_ADDR
+			PORT_2379_TCP_PORT_START ENV_MUSTER_SEEDS ENV_no_proxy`) {
+			env = append(env, service+"_"+link+"=x")
+		}
+	}
+	if _, warnings, err := load(t, env, ""); err != nil || len(warnings) > 0 {
+		t.Errorf("%v, %q", err, warnings)
+	}
+	own := strings.Fields("MUSTER_VERSION=1 MUSTER_IMAGE=a MUSTER_HOME=/ MUSTER_HOST=a MUSTER_OPTS=a MUSTER_ENDPOINTS=a MUSTER_LOG_DIR=/")
+	if _, warnings, err := load(t, own, ""); err != nil || len(warnings) != len(own) {
 		t.Errorf("%v, %q", err, warnings)
 	}
 }
