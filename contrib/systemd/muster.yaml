@@ -18,7 +18,7 @@ single: true
 #
 # With the token, both ports use TLS. Create it once, and copy it to the other machines:
 #
-#   (umask 077; muster token new > token)
+#   muster token new > token
 #
 # Then run these commands as root on each machine:
 #

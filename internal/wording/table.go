@@ -121,12 +121,12 @@ var settings = []names{
 }
 
 // TokenSteps is a part of a template: the commands that create a cluster token and start a node with it.
-const TokenSteps = `    (umask 077; muster token new > token)
+const TokenSteps = `    muster token new > token
     muster serve --token-file token …
     export MUSTER_TOKEN_FILE=$PWD/token    # for the other commands`
 
 // containerTokenSteps replaces [TokenSteps] in the image. Its users may not have muster on their machine, and the
-// container's user can't read their files.
+// container's user can't read their files. The shell writes this file, so it needs the umask.
 const containerTokenSteps = `    (umask 077; echo "MUSTER_TOKEN=$(docker run --rm IMAGE token new)" > token.env)
     docker run --env-file token.env … IMAGE serve …`
 

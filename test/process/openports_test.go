@@ -22,7 +22,7 @@ func TestOpenPortFoundsNoCluster(t *testing.T) {
 	if code := n1.exit(); code != 2 {
 		t.Fatalf("exit code %d, want 2", code)
 	}
-	line := regexp.MustCompile(`\(umask.*muster token new > token\)`).FindString(n1.Output())
+	line := regexp.MustCompile(`muster token new > token`).FindString(n1.Output())
 	create := exec.Command("sh", "-c", strings.Replace(line, "muster", n1.Program, 1)+" && cat token")
 	create.Dir = t.TempDir()
 	token, err := create.Output()

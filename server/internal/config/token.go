@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"regexp"
 	"runtime"
@@ -25,6 +26,8 @@ func ReadToken(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil && tokenPattern.MatchString(path) {
 		return "", errors.New("this is a cluster token, not the name of a file; save it in a file, or set MUSTER_TOKEN")
+	} else if errors.Is(err, fs.ErrPermission) {
+		return "", fmt.Errorf("%w; run this as the file's owner, or give the file a group of this user and the mode 640", err)
 	} else if err != nil {
 		return "", err
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -26,11 +28,12 @@ func Token(p *cmdline.Process) *cobra.Command {
 		Short: "Create, list and revoke the cluster tokens with which nodes join",
 		Long: `Nodes that start with the same cluster token form a cluster that issues its own certificates:
 
-  (umask 077; muster token new > token)
+  muster token new > token
   muster serve --token-file token ...
 
 Whoever has a valid cluster token can add a node, which receives all data, and acts as root with
-the flag --token-file of the other commands. Keep it as secret as root's password.`,
+the flag --token-file of the other commands. Keep it as secret as root's password. If you redirect
+a new token to a file that all users can read, the command makes that file private.`,
 	}
 	cmd.AddCommand(tokenNewCommand(p), tokenCreateCommand(p), tokenAddCommand(p), tokenListCommand(p),
 		tokenRevokeCommand(p), tokenWitnessCommand(p))
@@ -63,7 +66,7 @@ func tokenNewCommand(p *cmdline.Process) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return printToken(out, token)
+		return printToken(p, out, token)
 	}
 	return cmd
 }
@@ -132,16 +135,33 @@ func addAndPrint(ctx context.Context, p *cmdline.Process, s *client.Session, tok
 		return err
 	}
 	cmdline.Printf(p.Err, "%s\n", done.Done)
-	return printToken(s.Printer, token)
+	return printToken(p, s.Printer, token)
 }
 
-func printToken(out *cmdline.Printer, token string) error {
+func printToken(p *cmdline.Process, out *cmdline.Printer, token string) error {
+	if err := makePrivate(cmdline.Unchecked(p.Out)); err != nil {
+		cmdline.Printf(p.Err, "warning: other users can read the file that gets the token: %v\n", err)
+	}
 	info, _ := muster.ParseToken(token) // a new token is valid
 	return out.Print(struct {
 		Token   string    `json:"token"`
 		ID      string    `json:"id"`
 		Expires time.Time `json:"expires,omitzero"`
 	}{token, info.ID, info.Expires}, func(w io.Writer) { fmt.Fprintln(w, token) })
+}
+
+// makePrivate leaves access to the owner alone if w is a regular file that is open to all users, as a shell creates it
+// with the usual umask. A file that is open only to a group keeps its mode: that is how a service gets the token.
+func makePrivate(w io.Writer) error {
+	f, ok := w.(*os.File)
+	if !ok || runtime.GOOS == "windows" {
+		return nil
+	}
+	info, err := f.Stat()
+	if err != nil || !info.Mode().IsRegular() || info.Mode()&0o007 == 0 {
+		return err
+	}
+	return f.Chmod(info.Mode() &^ 0o077)
 }
 
 func warnOfPlainToken(p *cmdline.Process, s *client.Session) {

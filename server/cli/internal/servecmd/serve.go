@@ -37,7 +37,7 @@ func Serve(p *cmdline.Process) *cobra.Command {
 
   # Three members with TLS. Create a cluster token, copy the file to all three machines,
   # and start each one with its own addresses and the same --seeds:
-  (umask 077; muster token new > token)
+  muster token new > token
   muster serve --token-file token --listen 10.0.0.1:2379 --peer-listen 10.0.0.1:2380 \
       --seeds 10.0.0.1:2380,10.0.0.2:2380,10.0.0.3:2380
 
