@@ -77,6 +77,8 @@ func importCommand(ctx context.Context, flags *flag.FlagSet, args []string, out 
 	flags.StringVar(&opt.Name, "name", "", "Config.Name of the new node (default: the host name)")
 	flags.StringVar(&opt.Cluster, "cluster", "", "Config.Cluster of the new node, if the program sets it")
 	flags.BoolVar(&opt.AllowMinority, "allow-minority", false, "accept a minority of the voters, and lose the writes they lack")
+	flags.BoolVar(&opt.AllowEmptySnapshots, "allow-empty-snapshots", false,
+		"accept an empty snapshot without the log before it: the state was empty, or is in the FSM's own files")
 	log := flags.String("log", "", "Source.LogPath, relative to each OLD_DIR (default: search OLD_DIR)")
 	err := parse(flags, args, func(id raft.ServerID, dir string) {
 		opt.Sources = append(opt.Sources, Source{ID: id, Dir: dir, LogPath: filepath.Join(dir, *log)})

@@ -32,7 +32,7 @@ type history struct {
 	damage        []error // of what was not used
 }
 
-func findHistory(ctx context.Context, members []*member, allowMinority bool) (*history, error) {
+func findHistory(ctx context.Context, members []*member, opt ImportOptions) (*history, error) {
 	h := &history{members: members}
 	// Sort the members, so that all nodes import the same bytes whatever the order of ImportOptions.Sources.
 	slices.SortFunc(members, func(a, b *member) int { return cmp.Or(b.last.compare(a.last), cmp.Compare(a.id, b.id)) })
@@ -52,7 +52,7 @@ func findHistory(ctx context.Context, members []*member, allowMinority bool) (*h
 	if err != nil {
 		return nil, err
 	}
-	if len(voters) < quorum && !allowMinority {
+	if len(voters) < quorum && !opt.AllowMinority {
 		err := fmt.Errorf("%w: got %d, need %d of %v; the others may have acknowledged writes that these lack",
 			ErrNoMajority, len(voters), quorum, h.configuration.Servers)
 		return nil, errors.Join(err, errors.Join(h.damage...))
@@ -60,7 +60,7 @@ func findHistory(ctx context.Context, members []*member, allowMinority bool) (*h
 	if err := h.dropUncommitted(ctx, voters, quorum, configured); err != nil {
 		return nil, err
 	}
-	return h, h.findBase(ctx)
+	return h, h.findBase(ctx, opt.AllowEmptySnapshots)
 }
 
 // checkAgreement returns an error if two members have data that can't be from one cluster. That also reveals damage in
@@ -185,7 +185,7 @@ func (h *history) dropUncommitted(ctx context.Context, voters []*member, quorum 
 }
 
 // findBase sets h.base to the newest intact snapshot from which some member's log continues to h.end.
-func (h *history) findBase(ctx context.Context) error {
+func (h *history) findBase(ctx context.Context, allowEmpty bool) error {
 	for _, s := range h.snapshots {
 		size, err := s.copyTo(ctx, io.Discard)
 		if err == nil {
@@ -193,7 +193,7 @@ func (h *history) findBase(ctx context.Context) error {
 		}
 		if err == nil {
 			if h.base, h.baseSize = &s, size; size == 0 {
-				h.avoidEmptyBase(ctx)
+				return h.avoidEmptyBase(ctx, allowEmpty)
 			}
 			return nil
 		}
@@ -207,15 +207,17 @@ func (h *history) findBase(ctx context.Context) error {
 }
 
 // avoidEmptyBase makes the import replay the full log instead of starting from an empty snapshot, which suggests that
-// the FSM doesn't implement snapshots. If no member has the full log, it adds a warning to h.damage. The replay still
+// the FSM doesn't implement snapshots. If no member has the full log, it fails unless allowEmpty is set. The replay still
 // begins by restoring an empty snapshot, to reset an FSM that does implement them.
-func (h *history) avoidEmptyBase(ctx context.Context) {
+func (h *history) avoidEmptyBase(ctx context.Context, allowEmpty bool) error {
 	if h.findLog(ctx, entryID{}) == nil {
 		h.base = nil
-		return
+	} else if !allowEmpty {
+		return fmt.Errorf("snapshot %s is empty and no source has the whole log, so the commands up to index %d are missing; "+
+			"if the state was empty then, or the FSM keeps it in its own files, add -allow-empty-snapshots "+
+			"(ImportOptions.AllowEmptySnapshots)", h.base.ID, h.base.Index)
 	}
-	h.damage = append(h.damage, fmt.Errorf("snapshot %s is empty; unless the state was empty too, the commands up to "+
-		"index %d are missing", h.base.ID, h.base.Index))
+	return nil
 }
 
 // findLog sets h.from to a member whose log has all entries in the range (after, h.end].

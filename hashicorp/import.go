@@ -33,6 +33,10 @@ type ImportOptions struct {
 	// AllowMinority permits an import from a minority of the voters, like raft.RecoverCluster. An acknowledged write
 	// survives only if at least one of the Sources has it.
 	AllowMinority bool
+
+	// AllowEmptySnapshots permits an import that begins with a snapshot of zero bytes, because no source has the log
+	// before it. Set it only if the state was empty then, or if the FSM keeps its state in its own files.
+	AllowEmptySnapshots bool
 }
 
 // Imported is the result of [Import].
@@ -87,7 +91,7 @@ func Import(ctx context.Context, dir string, opt ImportOptions) (_ Imported, err
 		}
 		out.Term = max(out.Term, m.Term, m.last.term)
 	}
-	h, err := findHistory(ctx, members, opt.AllowMinority)
+	h, err := findHistory(ctx, members, opt)
 	if err != nil {
 		return Imported{}, err
 	}

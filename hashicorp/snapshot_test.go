@@ -149,8 +149,13 @@ func TestImportPrefersTheLogToAnEmptySnapshot(t *testing.T) {
 		sink, err := openSnapshots(t, sources[0].Dir).Create(1, 3, 1, voters(1), 1, new(raft.InmemTransport))
 		check(t, err)
 		check(t, sink.Close())
-		got, err := hashicorp.Import(t.Context(), t.TempDir(), hashicorp.ImportOptions{Sources: sources})
-		if err != nil || got.SnapshotIndex != want || (len(got.Damage) > 0) != (want > 0) {
+		if want > 0 {
+			wantRefusal(t, "the commands up to index 3 are missing", sources...)
+			args := []string{"import", "-dir", t.TempDir(), "-allow-empty-snapshots", "n1=" + sources[0].Dir}
+			check(t, hashicorp.Command(t.Context(), args, io.Discard))
+		}
+		got, err := hashicorp.Import(t.Context(), t.TempDir(), hashicorp.ImportOptions{Sources: sources, AllowEmptySnapshots: want > 0})
+		if err != nil || got.SnapshotIndex != want || len(got.Damage) > 0 {
 			t.Errorf("with the log %s: got %+v, %v, want the snapshot index %d", log, got, err, want)
 		}
 	}
