@@ -380,6 +380,31 @@ func TestRestoreFromS3(t *testing.T) {
 	o.try(cmdline.ExitOK, again+" --data-dir "+t.TempDir())
 }
 
+func TestNewServerSideEncryptionMustBeConfirmed(t *testing.T) {
+	depth.Slow(t)
+	s3 := s3test.StartFake(t)
+	s3.Setenv(t)
+	o := backupUser{TB: t}
+	o.endpoint, _ = alone(t, "n1", t.TempDir(), func(c *server.Config) { c.Backup.Allow = []string{s3.Endpoint + "/" + s3test.Bucket} })
+	set := fmt.Sprintf("backup set --s3-endpoint %s --s3-path-style --to s3://%s/", s3.Endpoint, s3test.Bucket)
+	o.try(cmdline.ExitFailed, set+"a --s3-sse AES256", "nothing was changed", "--encrypt-to")
+	o.try(cmdline.ExitOK, set+"a")
+	o.try(cmdline.ExitFailed, "backup set --s3-sse AES256", "--encrypt-to")
+	s3.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		w.Header().Set("X-Amz-Server-Side-Encryption", "AES256")
+		next.ServeHTTP(w, r)
+	})
+	o.try(cmdline.ExitOK, "backup set --s3-sse AES256")
+
+	// A cluster that has the setting already keeps its backups.
+	s3.Intercept(nil)
+	o.try(cmdline.ExitOK, "backup off")
+	o.try(cmdline.ExitOK, set+"a --s3-sse AES256 --every 2h", "does not confirm")
+	o.try(cmdline.ExitOK, "backup now")
+	o.try(cmdline.ExitFailed, set+"b", "--s3-sse none")
+	o.try(cmdline.ExitOK, set+"b --s3-sse none")
+}
+
 func TestOfSeveralSeriesNoneIsGuessed(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {

@@ -38,7 +38,7 @@ func Exercise(ctx context.Context, t Target, name string, deadline time.Time) (w
 	if !ok {
 		return warnings, nil
 	}
-	if b.encryptionUnconfirmed() {
+	if EncryptionUnconfirmed(t) {
 		warnings = append(warnings, "the server does not confirm server-side encryption, and may store the files as they are")
 	}
 	large := name + "-large"

@@ -271,5 +271,9 @@ func (b *bucket) tryAbort(ctx context.Context, key string) error {
 	return b.abort(ctx, &key, upload.UploadId)
 }
 
-// encryptionUnconfirmed reports whether b asks for server-side encryption, but no response has confirmed it.
-func (b *bucket) encryptionUnconfirmed() bool { return b.encryption != "" && !b.encrypts.Load() }
+// EncryptionUnconfirmed reports whether t asks for server-side encryption, but no response has confirmed it. Call it
+// after a Put.
+func EncryptionUnconfirmed(t Target) bool {
+	b, ok := t.(*bucket)
+	return ok && b.encryption != "" && !b.encrypts.Load()
+}

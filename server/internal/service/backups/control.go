@@ -195,6 +195,10 @@ func refuseNew(probes []probe, old, next Settings) error {
 			return refusal("nothing was changed, because the target is the folder of a series, which would hide the new " +
 				"backups from a restore; choose the folder above it, or another one")
 		}
+		if p.NoSSE && (moved || next.SSE != old.SSE || next.SSEKeyID != old.SSEKeyID) {
+			return refusal("nothing was changed, because the server does not confirm server-side encryption, and may store " +
+				"the files as they are; let muster encrypt them instead, with `--encrypt-to KEY --s3-sse none`")
+		}
 	}
 	return nil
 }

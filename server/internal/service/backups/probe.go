@@ -48,8 +48,10 @@ type probeResponse struct {
 	Warning string `json:"warning,omitempty"`
 	Missing bool   `json:"missing,omitempty"` // the member doesn't see probeRequest.Seek
 	Mounted bool   `json:"mounted,omitempty"` // see isMounted
-	// IsSeries is set if the target is itself the folder of a series. Release 0.6.0 only warns of that.
+	// IsSeries is set if the target is itself the folder of a series, and NoSSE if the server has not confirmed the
+	// server-side encryption that the request asks for. Release 0.6.0 only warns of both.
 	IsSeries bool `json:"is_series,omitempty"`
+	NoSSE    bool `json:"no_sse,omitempty"`
 	// Encrypted says which series on the target has encrypted backups. Unreadable says why that is unknown. Both are
 	// empty if the search did not end in time; the uploader repeats it without a timeout.
 	Encrypted  string `json:"encrypted,omitempty"`
@@ -206,7 +208,7 @@ func (s *backups) probeTarget(ctx context.Context, req *probeRequest) (resp prob
 	if err != nil {
 		return resp, err
 	}
-	resp.Mounted = s.isMounted(req.Target)
+	resp.Mounted, resp.NoSSE = s.isMounted(req.Target), target.EncryptionUnconfirmed(t)
 	var warnings []string
 	if req.Exercise > 0 {
 		if resp.IsSeries = archive.IsSeries(ctx, t, ""); resp.IsSeries {
