@@ -41,6 +41,9 @@ type Inspection struct {
 	Joint   bool        `json:"joint"` // the log ends in a joint configuration
 	Policy  Policy      `json:"policy,omitzero"`
 
+	// HasToken is true if the cluster uses a cluster token, and so issues and revokes its own certificates.
+	HasToken bool `json:"has_token,omitempty"`
+
 	// SharedIndex is the last log index that this member is known to share with a cluster that muster.Recover rebuilt
 	// without it. The new cluster may lack all later entries. SharedRevision is that recovery's
 	// muster.RecoverOptions.Revision. Each is 0 if unknown or if there was no such recovery.

@@ -212,7 +212,7 @@ func (p *stopped) report() cluster.Inspection {
 		Cluster: all.Cluster, ClusterID: h.State.ClusterID, Generation: max(all.Generation, h.State.Generation),
 		Stage: string(cmp.Or(h.State.Stage, wire.Blank)), Restored: h.State.Restored != nil, NodeRole: h.State.NodeRole,
 		Term: h.Term, LastTerm: h.LastTerm, LastIndex: h.Last, First: h.First, Committed: h.Commit, Snapshot: h.SnapshotIndex,
-		Members: all.Members, Removed: all.Removed, Joint: h.Replayed.Joint, Damage: p.damage,
+		Members: all.Members, Removed: all.Removed, Joint: h.Replayed.Joint, Damage: p.damage, HasToken: all.Keyring != "",
 		LogInDoubt: h.Doubt != raftlog.Doubt{}, Policy: all.Policy, Duplicate: h.State.IsDuplicate(), ReformedBy: all.ReformedBy,
 	}
 	kept := h.State.Successor.Kept

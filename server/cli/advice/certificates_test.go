@@ -232,3 +232,16 @@ func TestRenewedCertificateExpiresUnnoticed(t *testing.T) {
 		}
 	})
 }
+
+func TestRecoverySaysThatRevocationsMayBeUndone(t *testing.T) {
+	depth.Slow(t)
+	t.Parallel()
+	for _, command := range []string{"quorum", "force-new"} {
+		inWorld(t, func(w *world) {
+			withToken(three)(w)
+			w.awaitVoters(three)
+			w.stop(three)
+			w.checkSays(w.run("n1", "recover "+command+" --yes --data-dir "+w.path("n1")), "Revocations that the survivor has missed are undone")
+		})
+	}
+}

@@ -166,6 +166,14 @@ func printJoin(w io.Writer, name, addr string, program filekind.Program) {
 `, addr, name)
 }
 
+// describeRevocations returns a line about the revocations among the writes that a recovery from r may lose, or "".
+func describeRevocations(r *muster.Inspection) string {
+	if !r.HasToken {
+		return ""
+	}
+	return "Revocations that the survivor has missed are undone: check `muster token list` and `muster cert list`.\n"
+}
+
 func printReformation(w io.Writer, r *muster.Reformation, backups *BackupReport, bump int64, program filekind.Program) {
 	if r.Before {
 		fmt.Fprintln(w, "The cluster was re-formed earlier; nothing was changed.")
@@ -192,6 +200,9 @@ func printReformation(w io.Writer, r *muster.Reformation, backups *BackupReport,
 			save = "let the program read them with muster.OpenRemains."
 		}
 		cmdline.Printf(w, "If %s then doesn't start, keep all data directories, and %s\n", r.Name, save)
+	}
+	if len(r.Lost) > 0 || r.LostEnd {
+		fmt.Fprint(w, describeRevocations(&r.Inspection))
 	}
 	if bump > 0 || !r.Before && (len(r.Lost) > 0 || r.LostEnd) {
 		fmt.Fprint(w, describeBump(bump, program))

@@ -279,7 +279,8 @@ func (c *quorumCall) printSurvey(w io.Writer) {
 func (c *quorumCall) loss() string {
 	text := "No acknowledged write is lost.\n"
 	if c.MayLoseWrites() {
-		text = describeLoss(c.Best()) + "The survivor's whole log is kept, including writes that it has not applied yet.\n"
+		text = describeLoss(c.Best()) + "The survivor's whole log is kept, including writes that it has not applied yet.\n" +
+			describeRevocations(&c.Best().Inspection)
 	} else if c.BumpRevision == 0 {
 		return text
 	}
