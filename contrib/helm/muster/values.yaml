@@ -69,8 +69,8 @@ backup:
   maxPendingBytes: 0  # the changes that may wait for the target, such as 512MiB; default: 1GiB
   encryptTo: []       # public keys of age; only [none] ends encryption
   # The only targets that the members use, whatever `muster backup set` says: directories,
-  # s3://BUCKET/PREFIX or https://HOST:PORT/BUCKET/PREFIX; or [none]. Default: backup.to if it
-  # is set, and otherwise any target.
+  # s3://BUCKET/PREFIX or https://HOST:PORT/BUCKET/PREFIX; or [none]. Default: backup.to. If that
+  # was never set: any directory, and any bucket on the members' own S3 server.
   allow: []
   # Restore the newest backups after all volumes were lost. It needs fullnameOverride, and the
   # first installation needs `muster backup start-empty`.

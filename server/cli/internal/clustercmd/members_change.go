@@ -21,8 +21,10 @@ func Approve(p *cmdline.Process) *cobra.Command {
 		Use:   "approve PEER-ADDRESS",
 		Short: "Allow the node at a peer address to join",
 		Long: `Allow the node at a peer address to join, and so to read all keys and password hashes.
-With authentication enabled, a new node needs this approval, unless the cluster uses a
-cluster token, a join token or its own certificate authority.
+Unless the policy sets join, a new node needs this approval if the cluster:
+  - runs with --etcd-flags;
+  - has an open port (outside loopback, and without credentials) that you have not asked for; or
+  - has authentication enabled, but no cluster token, join token or certificate authority of its own.
 ` + "`muster why`" + ` lists the nodes that wait.
 
 The node may be started before or after the command. The policy decides whether it votes.
