@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
-// imageOf writes an image of one file.
+// imageOf writes an image of one file. It has a keyring, so that the restore creates every file that it can.
 func imageOf(fs fsys.FS, content string) func(string) (Content, error) {
 	return func(dir string) (Content, error) {
 		f, err := fs.Create(filepath.Join(dir, "file"))
@@ -24,7 +24,7 @@ func imageOf(fs fsys.FS, content string) func(string) (Content, error) {
 			return Content{}, err
 		}
 		_, err = io.WriteString(f, content)
-		return Content{Index: 9}, errors.Join(err, f.Close())
+		return Content{Index: 9, Safeguards: cluster.Safeguards{Voters: 1, Keyring: "keyring"}}, errors.Join(err, f.Close())
 	}
 }
 

@@ -112,10 +112,6 @@ func moveUp(fs fsys.FS, path, within string) error {
 	return fs.RemoveAll(within)
 }
 
-// assembled lists the files and directories that [Assemble] may create in addition to the
-// identity file and the lock file.
-var assembled = []string{stateFile, peersFile, logDir, snapshotDir, machineDir}
-
 // checkVacant returns ErrOccupied if path has an [Obstacle].
 func checkVacant(fs fsys.FS, path string) error {
 	name, err := Obstacle(fs, path)
@@ -134,7 +130,7 @@ func Obstacle(fs fsys.FS, path string) (string, error) {
 	}
 	var leftovers []string
 	if isStaging(fs, filepath.Join(path, assemblyDir)) {
-		leftovers = append([]string{assemblyDir}, assembled...)
+		leftovers = append([]string{assemblyDir}, ownFiles...)
 	}
 	for _, name := range slices.Concat([]string{identityFile, assemblyDir, retiringDir}, ownFiles) {
 		if slices.Contains(names, name) && !slices.Contains(leftovers, name) {
@@ -147,7 +143,7 @@ func Obstacle(fs fsys.FS, path string) (string, error) {
 // removeAssembled removes the files of an interrupted Assemble. The staging subdirectory
 // is removed last, because it marks the data directory as incomplete.
 func removeAssembled(fs fsys.FS, path string) error {
-	for _, name := range assembled {
+	for _, name := range ownFiles {
 		if err := fs.RemoveAll(filepath.Join(path, name)); err != nil {
 			return fmt.Errorf("clear data directory: %w", err)
 		}
