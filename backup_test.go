@@ -12,9 +12,10 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/statemachine"
 )
 
-func TestFailedRestoreLeavesNoData(t *testing.T) {
+func TestNoNodeStartsAfterAFailedRestore(t *testing.T) {
 	node, remove := startAlone(muster.Config{Cluster: "orders"})
 	defer remove()
 	var b bytes.Buffer
@@ -30,8 +31,9 @@ func TestFailedRestoreLeavesNoData(t *testing.T) {
 		if _, err := restore(dir, input); !errors.Is(err, muster.ErrBadBackup) {
 			t.Errorf("restore from %d bytes: %v", len(input), err)
 		}
-		if left, _ := os.ReadDir(dir); len(left) > 1 || len(left) == 1 && left[0].Name() != "LOCK" {
-			t.Errorf("restore from %d bytes has left %v", len(input), left)
+		cfg := muster.Config{Name: "a", DataDir: dir, Single: true, PeerListen: "127.0.0.1:0"}
+		if _, err := muster.Start(t.Context(), cfg, statemachine.InMemory(&register{})); !errors.Is(err, muster.ErrData) {
+			t.Fatalf("start after a restore from %d bytes: %v", len(input), err)
 		}
 	}
 	if r, err := restore(dir, backup); err != nil || r.Index != info.Index || r.Cluster != "orders" {

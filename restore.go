@@ -26,8 +26,7 @@ type RestoreOptions struct {
 	Cluster string // name of the new cluster, as in Config. Default: the name in the file, or "muster" with Import
 
 	// Import supplies the state instead of a snapshot file: one from another system, or one that [OpenRemains] has
-	// read. It must fill the empty directory dir with the files that [statemachine.Machine.Checkpoint] would write. If
-	// it fails, a missing or empty data directory is left as it was.
+	// read. It must fill the empty directory dir with the files that [statemachine.Machine.Checkpoint] would write.
 	Import func(dir string) (ImportedState, error)
 	// Source identifies the restored state, for example by a checksum. Only nodes with the same Source can found a
 	// cluster together, so equal values must mean equal states. Default: a checksum of the state's files. Set Source if
@@ -67,7 +66,7 @@ type ImportedState struct {
 // cluster when the file was written, the new cluster keeps the [Authority], with its tokens and revocations.
 //
 // Errors: [ErrBadBackup], ErrData, ErrDisk, ErrConfig, and those of r or opt.Import. After an error or a crash, call
-// RestoreFrom again. Don't start the node then: it gets no part of the backup, and may found an empty cluster.
+// RestoreFrom again. Until then, [Start] refuses dir with ErrData; empty dir to start without the backup.
 func RestoreFrom(dir string, opt RestoreOptions, r io.Reader) (Restoration, error) {
 	if (r == nil) == (opt.Import == nil) {
 		return Restoration{}, fmt.Errorf("%w: RestoreFrom needs either a reader or RestoreOptions.Import", ErrConfig)

@@ -54,42 +54,71 @@ type Imported struct {
 // response is kept too, unless the sources show that it was not committed. If the old cluster had several voters, a
 // node with other seeds accepts no command until a second node votes.
 //
-// After an error or a crash, call Import again, and don't start the nodes: they may found an empty cluster. Errors:
+// After an error or a crash, call Import again. Until then, muster.Start refuses dir. Errors:
 // [ErrInUse], [ErrNoMajority], errors that name a source that can't be used, and those of muster.RestoreFrom, such as
 // muster.ErrData if dir already belongs to a node.
-func Import(ctx context.Context, dir string, opt ImportOptions) (_ Imported, err error) {
+func Import(ctx context.Context, dir string, opt ImportOptions) (out Imported, err error) {
+	if err = opt.check(dir); err == nil {
+		// Read the sources only in the callback, so that no node starts in dir after any failure.
+		write := func(files string) (muster.ImportedState, error) { return opt.write(ctx, files, &out) }
+		_, err = muster.RestoreFrom(dir, muster.RestoreOptions{Name: opt.Name, Cluster: opt.Cluster, Import: write}, nil)
+	}
+	if err != nil {
+		return Imported{}, fmt.Errorf("import from hashicorp/raft: %w", err)
+	}
+	return out, nil
+}
+
+// check returns an error unless opt can be imported into the data directory dir.
+func (opt ImportOptions) check(dir string) error {
+	if len(opt.Sources) == 0 {
+		return fmt.Errorf("%w: ImportOptions.Sources is empty", muster.ErrConfig)
+	}
+	for _, s := range opt.Sources {
+		if sameFile(dir, s.Dir) || sameFile(dir, s.LogPath) || s.holdsLog(dir) {
+			return fmt.Errorf("%w: %s is a source; muster needs a directory of its own", muster.ErrConfig, dir)
+		}
+	}
+	return nil
+}
+
+// holdsLog reports whether dir is the directory in which the search for the source's log ends.
+func (s Source) holdsLog(dir string) bool {
+	if files, _ := os.ReadDir(dir); len(files) == 0 {
+		return false
+	}
+	m, err := s.open()
+	if err != nil {
+		return false // the import reports the error
+	}
+	defer m.Close()
+	return sameFile(dir, m.Path)
+}
+
+// write reads the sources, writes the imported state to the empty directory files, and describes the import in out.
+func (opt ImportOptions) write(ctx context.Context, files string, out *Imported) (state muster.ImportedState, _ error) {
 	var members []*member
 	defer func() {
 		for _, m := range members {
 			m.Close()
 		}
-		if err != nil {
-			err = fmt.Errorf("import from hashicorp/raft: %w", err)
-		}
 	}()
-	if len(opt.Sources) == 0 {
-		return Imported{}, fmt.Errorf("%w: ImportOptions.Sources is empty", muster.ErrConfig)
-	}
-	var out Imported
 	for i, s := range opt.Sources {
 		m, err := s.open()
 		if err != nil {
-			return Imported{}, fmt.Errorf("member %q: %w", s.ID, err)
+			return state, fmt.Errorf("member %q: %w", s.ID, err)
 		}
 		members = append(members, m)
-		if sameFile(dir, s.Dir) || sameFile(dir, m.Path) {
-			return Imported{}, fmt.Errorf("%w: %s is a source; muster needs a directory of its own", muster.ErrConfig, dir)
-		}
 		for _, other := range members[:i] {
 			if other.id == m.id || sameFile(other.Path, m.Path) {
-				return Imported{}, fmt.Errorf("%w: the sources %q and %q are the same member", muster.ErrConfig, other.id, m.id)
+				return state, fmt.Errorf("%w: the sources %q and %q are the same member", muster.ErrConfig, other.id, m.id)
 			}
 		}
 		out.Term = max(out.Term, m.Term, m.last.term)
 	}
 	h, err := findHistory(ctx, members, opt.AllowMinority)
 	if err != nil {
-		return Imported{}, err
+		return state, err
 	}
 	out.Index, out.Dropped = h.end.index, h.members[0].last.index-h.end.index
 	out.Configuration, out.Damage = h.configuration, h.damage
@@ -98,20 +127,13 @@ func Import(ctx context.Context, dir string, opt ImportOptions) (_ Imported, err
 	// never goes back, so a timestamp that is years ahead could not be corrected.
 	head := header{At: position{Index: out.Index, Term: out.Term}, SnapshotSize: h.baseSize}
 	through := max(out.Index, 2)
-	state := muster.ImportedState{Index: through}
+	state.Index = through
 	for _, s := range h.configuration.Servers {
 		if s.Suffrage == raft.Voter {
 			state.Safeguards.Voters++
 		}
 	}
-	write := func(dir string) (muster.ImportedState, error) {
-		return state, writeCheckpoint(ctx, dir, through, head, func(w io.Writer) error { return h.write(ctx, w, &out) })
-	}
-	_, err = muster.RestoreFrom(dir, muster.RestoreOptions{Name: opt.Name, Cluster: opt.Cluster, Import: write}, nil)
-	if err != nil {
-		return Imported{}, err
-	}
-	return out, nil
+	return state, writeCheckpoint(ctx, files, through, head, func(w io.Writer) error { return h.write(ctx, w, out) })
 }
 
 // write writes the imported snapshot and the log entries for the FSM to w, and records statistics in out.

@@ -102,13 +102,16 @@ func wantImport(t *testing.T, opt hashicorp.ImportOptions, terms string) hashico
 	return imported
 }
 
-// wantRefusal checks that the import fails with the text, and creates nothing.
+// wantRefusal checks that the import fails with the text, and that no node can start afterwards.
 func wantRefusal(t *testing.T, text string, sources ...hashicorp.Source) error {
 	t.Helper()
 	dir := t.TempDir()
 	_, err := hashicorp.Import(t.Context(), dir, hashicorp.ImportOptions{Sources: sources})
-	if files, _ := os.ReadDir(dir); err == nil || !strings.Contains(err.Error(), text) || len(files) > 0 {
-		t.Errorf("got error %v and the files %v, want %q", err, files, text)
+	if err == nil || !strings.Contains(err.Error(), text) {
+		t.Errorf("got error %v, want %q", err, text)
+	}
+	if _, left := muster.Inspect(dir); len(sources) > 0 && !strings.Contains(fmt.Sprint(left), "repeat the restore") {
+		t.Errorf("the directory is not marked as incomplete: %v", left)
 	}
 	return err
 }

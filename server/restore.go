@@ -64,6 +64,9 @@ func Restore(file, dir string, opt RestoreOptions) (muster.Restoration, error) {
 	if opt.KeepRevisions || opt.BumpRevision != 0 || isEtcd {
 		options.BumpRevision, options.MarkCompacted = &opt.BumpRevision, &opt.MarkCompacted
 	}
+	if dir != "" { // otherwise the restore returns ErrConfig
+		takeover.BeginRestore(dir)
+	}
 	if isEtcd {
 		if takeover.HasServed(dir) {
 			return muster.Restoration{}, fmt.Errorf("%w: %s has a member that may have received writes", muster.ErrData, dir)

@@ -92,7 +92,7 @@ type Restored struct {
 // The cluster gets a new ID, so members of the original cluster are refused. Other nodes are restored from the same
 // backup, or join with empty data directories; see [member.Restored].
 //
-// dir must be empty or missing. No node can start from it until Restore returns, at which point it is durable. Errors:
+// dir must be empty or missing. No node can start from it until Restore succeeds, at which point it is durable. Errors:
 // ErrData, ErrDisk, ErrConfig, and those of the callback.
 func Restore(dir string, opt Founder, write func(dir string) (Content, error)) (Restored, error) {
 	opt.Cluster = cmp.Or(opt.Cluster, "muster")
@@ -202,6 +202,9 @@ func assemble(dir string, opt Founder, write func(dir string) (Content, error)) 
 func RestoreFrom(dir string, opt Founder, r io.Reader) (out Restored, err error) {
 	if err := opt.check(dir); err != nil {
 		return Restored{}, err
+	}
+	if _, err := datadir.MarkIncomplete(cmp.Or(opt.FS, fsys.OS), dir, false); err != nil {
+		return Restored{}, Classify(err)
 	}
 	err = snapshot.UseSaved(r, func(b *snapshot.Saved) error {
 		out, err = restoreSaved(dir, opt, b)

@@ -3,7 +3,6 @@ package recovery
 import (
 	"errors"
 	"io"
-	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -66,7 +65,7 @@ func TestRestore(t *testing.T) {
 		t.Error("two restores of one backup are one cluster")
 	}
 
-	// An image that can't be written leaves no directory.
+	// An image that can't be written leaves a directory on which no node starts.
 	bad := crashfs.New()
 	opt.FS = bad
 	broken := errors.New("broken")
@@ -76,8 +75,8 @@ func TestRestore(t *testing.T) {
 	if _, err := Restore(path, opt, func(string) (Content, error) { return Content{Index: 1}, nil }); err == nil {
 		t.Error("an image of nothing was taken")
 	}
-	if names, err := bad.List(path); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a restore that failed leaves %v, %v", names, err)
+	if _, err := datadir.Open(path, datadir.Options{FS: bad.Crash(crashfs.None, 1)}); !errors.Is(err, datadir.ErrAssembling) {
+		t.Errorf("a start after a restore that failed: %v", err)
 	}
 }
 

@@ -34,7 +34,13 @@ func Obstacle(dir string) string {
 
 // Retire moves a stopped node's files into a new subdirectory of dir, to free dir for a new node or a restore; see
 // [datadir.Retire]. Errors: ErrData if the node is running, ErrDisk.
-func Retire(dir, name string) (moved bool, err error) {
-	moved, err = datadir.Retire(fsys.OS, dir, name)
+func Retire(dir, name string, forRestore bool) (moved bool, err error) {
+	moved, err = datadir.Retire(fsys.OS, dir, name, forRestore)
 	return moved, Classify(err)
+}
+
+// MarkIncomplete keeps new nodes from starting in dir until a restore has succeeded; see [datadir.MarkIncomplete].
+func MarkIncomplete(dir string, besideNode bool) (undo func(), err error) {
+	undo, err = datadir.MarkIncomplete(fsys.OS, dir, besideNode)
+	return undo, Classify(err)
 }

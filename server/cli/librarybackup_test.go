@@ -279,7 +279,9 @@ func TestRestoreOfAProgramRefusesMistakes(t *testing.T) {
 		p.try(cmdline.ExitFailed, "snapshot status "+fileWith(t, content[:len(content)-1]+"?"), "damaged")
 		p.try(cmdline.ExitUsage, "snapshot status -w fields "+file, "does not apply")
 		p.try(cmdline.ExitFailed, "snapshot convert "+file+" "+parent+"/converted", "Node.Backup")
-		wantEmpty(t, parent)
+		if left, _ := filepath.Glob(parent + "/*/*"); len(left) != 1 || filepath.Base(left[0]) != "assembling" {
+			t.Errorf("the files %v are left, want only the mark of an unfinished restore", left)
+		}
 
 		p.try(cmdline.ExitOK, "restore --name m1 --cluster other "+file+to, `"m1" is a new name`, `Cluster: "other"`)
 		p.try(cmdline.ExitData, "restore --name m1 "+file+to, "choose one that is empty")

@@ -1,6 +1,7 @@
 package process
 
 import (
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -58,6 +59,11 @@ func TestInterruptedSnapshotCommandsLeaveNoFiles(t *testing.T) {
 		in.Write(append(content, make([]byte, 4<<20)...)) // more than a pipe holds, so the command is reading on return
 		cmd.Process.Signal(syscall.SIGTERM)
 		cmd.Wait()
+		if args[0] == "restore" { // it leaves only the mark that keeps a member from starting
+			if err := errors.Join(os.Remove(filepath.Join(tmp, "data", "assembling")), os.Remove(filepath.Join(tmp, "data"))); err != nil {
+				t.Error(err)
+			}
+		}
 		if left, _ := os.ReadDir(tmp); cmd.ProcessState.ExitCode() != 1 || len(left) > 0 {
 			t.Errorf("muster %s: %v, and left %v", args, cmd.ProcessState, left)
 		}

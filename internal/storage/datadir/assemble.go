@@ -12,21 +12,17 @@ import (
 )
 
 // Assemble creates the data directory of a new node. fill writes the content; it must
-// not use the Dir afterwards. If Assemble is interrupted, no node starts on the
-// directory, and Assemble can be repeated. On return the directory is durable. If fill fails and
-// the directory was missing or empty before, Assemble leaves it missing or empty.
+// not use the Dir afterwards. If Assemble fails or is interrupted, no node starts on the
+// directory, and Assemble can be repeated. On return the directory is durable.
 //
-// path must have no files of a node, except those of an interrupted Assemble. Otherwise the error
+// path must have no files of a node, except those of an unfinished Assemble. Otherwise the error
 // is [ErrOccupied]. Other errors are [ErrInUse] and those of fill.
 func Assemble(path string, opt Options, fill func(*Dir) error) error {
 	opt.FS, opt.Offline = cmp.Or(opt.FS, fsys.OS), false
 	fs := opt.FS
-	before, listErr := fs.List(path)
-	giveBack := fsys.OwnerOf(fs, path).Keep(path)
-	if err := makeDir(fs, path); err != nil {
+	if _, err := MarkIncomplete(fs, path, false); err != nil {
 		return err
 	}
-	giveBack() // so that the directory has its owner even if this process is killed
 	path, err := resolve(fs, path)
 	if err != nil {
 		return err
@@ -38,20 +34,45 @@ func Assemble(path string, opt Options, fill func(*Dir) error) error {
 	if err != nil {
 		return err
 	}
-	err = errors.Join(assemble(fs, path, opt, fill), lock.Close())
-	if err != nil && len(before) == 0 {
-		removeUnused(fs, path, errors.Is(listErr, os.ErrNotExist))
-	}
-	return err
+	return errors.Join(assemble(fs, path, opt, fill), lock.Close())
 }
 
-// removeUnused removes the lock file if it is the only file in path. It then removes the directory too, if Assemble
-// created it. Errors are ignored, because the caller has a more important one to report.
-func removeUnused(fs fsys.FS, path string, created bool) {
-	names, _ := fs.List(path)
-	if slices.Equal(names, []string{lockFile}) && fs.Remove(filepath.Join(path, lockFile)) == nil && created {
-		_ = fs.Remove(path)
+// MarkIncomplete durably keeps new nodes from starting in path until [Assemble] has succeeded there. It creates the
+// directory if necessary. A restore calls it before it reads its source, so that a failure doesn't look like an empty
+// directory. undo tries to remove what this call has created.
+//
+// A directory with an [Obstacle] is left alone, unless besideNode is set and it has a node with its identity file. That
+// node can still start, which removes the mark.
+func MarkIncomplete(fs fsys.FS, path string, besideNode bool) (undo func(), err error) {
+	undo = func() {}
+	defer fsys.OwnerOf(fs, path).Keep(path)()
+	_, statErr := fs.Stat(path)
+	if err := makeDir(fs, path); err != nil {
+		return undo, err
 	}
+	mark := filepath.Join(path, assemblyDir)
+	name, err := Obstacle(fs, path)
+	if err != nil || name != "" && (name != identityFile || !besideNode) || isStaging(fs, mark) {
+		return undo, err
+	}
+	undo = func() {
+		if fs.Remove(mark) == nil && errors.Is(statErr, os.ErrNotExist) {
+			_ = fs.Remove(path) // it fails unless the directory is empty
+		}
+	}
+	return undo, createAssemblyDir(fs, path)
+}
+
+// createAssemblyDir durably creates the staging subdirectory of [Assemble], which marks path as incomplete.
+func createAssemblyDir(fs fsys.FS, path string) error {
+	if err := fs.MkdirAll(filepath.Join(path, assemblyDir), 0o700); err != nil {
+		return fmt.Errorf("create a subdirectory in the data directory: %w", err)
+	}
+	resolved, err := resolve(fs, path)
+	if err != nil {
+		return err
+	}
+	return cmp.Or(fsys.SyncDir(fs, path), fsys.SyncAncestors(fs, resolved))
 }
 
 // assemble builds the new data directory in a staging subdirectory of path, and then moves its content into path.
@@ -59,20 +80,13 @@ func assemble(fs fsys.FS, path string, opt Options, fill func(*Dir) error) error
 	if err := checkVacant(fs, path); err != nil { // again, because the lock is held only now
 		return err
 	}
+	if err := createAssemblyDir(fs, path); err != nil { // an earlier process may have ended before the sync
+		return err
+	}
 	if err := removeAssembled(fs, path); err != nil {
 		return err
 	}
-	if err := fsys.SyncAncestors(fs, path); err != nil {
-		return err
-	}
 	within := filepath.Join(path, assemblyDir)
-	if err := fs.MkdirAll(within, 0o700); err != nil {
-		return fmt.Errorf("create a subdirectory in the data directory: %w", err)
-	}
-	// Make the staging subdirectory durable first, because its presence marks the data directory as incomplete.
-	if err := fsys.SyncDir(fs, path); err != nil {
-		return err
-	}
 	d, err := Open(within, opt)
 	if err != nil {
 		return err
@@ -122,7 +136,7 @@ func checkVacant(fs fsys.FS, path string) error {
 }
 
 // Obstacle returns the name of a file in path that prevents [Assemble], or "". That is any name that a node uses,
-// except for the leftovers of an interrupted Assemble.
+// except for the leftovers of an unfinished Assemble.
 func Obstacle(fs fsys.FS, path string) (string, error) {
 	names, err := fs.List(path)
 	if err != nil {
@@ -140,20 +154,18 @@ func Obstacle(fs fsys.FS, path string) (string, error) {
 	return "", nil
 }
 
-// removeAssembled removes the files of an interrupted Assemble. The staging subdirectory
-// is removed last, because it marks the data directory as incomplete.
+// removeAssembled removes the files of an unfinished Assemble. It keeps the empty staging subdirectory, which marks the
+// data directory as incomplete.
 func removeAssembled(fs fsys.FS, path string) error {
+	within := filepath.Join(path, assemblyDir)
+	staged, err := fs.List(within)
+	for _, name := range staged {
+		err = cmp.Or(err, fs.RemoveAll(filepath.Join(within, name)))
+	}
 	for _, name := range ownFiles {
-		if err := fs.RemoveAll(filepath.Join(path, name)); err != nil {
-			return fmt.Errorf("clear data directory: %w", err)
-		}
+		err = cmp.Or(err, fs.RemoveAll(filepath.Join(path, name)))
 	}
-	// Remove the staging subdirectory last, because it marks the other files as incomplete. Otherwise, after a crash,
-	// the next Assemble could mistake leftover files for a real node.
-	if err := fsys.SyncDir(fs, path); err != nil {
-		return err
-	}
-	if err := fs.RemoveAll(filepath.Join(path, assemblyDir)); err != nil {
+	if err != nil {
 		return fmt.Errorf("clear data directory: %w", err)
 	}
 	return fsys.SyncDir(fs, path)

@@ -180,6 +180,11 @@ func (d *Dir) load(opt Options) error {
 	if err != nil {
 		return err
 	}
+	// Remove a mark of [MarkIncomplete]. If this node lost its identity file later, the mark would make its other files
+	// look like those of an unfinished restore.
+	if mark := filepath.Join(d.path, assemblyDir); !opt.Offline && isStaging(d.fs, mark) {
+		_ = d.fs.RemoveAll(mark) // the next start tries again
+	}
 	d.id = r.Identity
 	d.created, _ = time.Parse(time.RFC3339, r.Created)
 	for _, dir := range []string{d.LogPath(), d.SnapshotPath(), d.MachinePath()} {

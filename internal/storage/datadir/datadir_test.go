@@ -233,7 +233,7 @@ func TestNamesOfANodeAreRefusedInANewDirectory(t *testing.T) {
 		if err := Assemble(path, Options{FS: fs}, nil); !errors.Is(err, ErrOccupied) {
 			t.Errorf("Assemble beside %s: %v", name, err)
 		}
-		if moved, err := Retire(fs, path, "old"); moved || err != nil || fs.String() != before {
+		if moved, err := Retire(fs, path, "old", false); moved || err != nil || fs.String() != before {
 			t.Errorf("beside %s: Retire returned %t, %v, and the directory is now\n%s", name, moved, err, fs)
 		}
 	}
@@ -451,25 +451,18 @@ func FuzzIdentity(f *testing.F) {
 	})
 }
 
-// A directory that a failed restore leaves behind looks like a result, and etcdutl refuses one that
-// has a lock file.
-func TestFailedAssembleLeavesTheDirectoryAsItWas(t *testing.T) {
+// An empty directory would let the next start found an empty cluster.
+func TestFailedAssembleLeavesOnlyItsMark(t *testing.T) {
 	fs, failure := crashfs.New(), errors.New("bad backup")
-	fail := func() {
-		t.Helper()
+	for range 2 {
 		if err := Assemble(path, Options{FS: fs}, func(*Dir) error { return failure }); !errors.Is(err, failure) {
 			t.Fatal(err)
 		}
-	}
-	fail()
-	if names, err := fs.List(path); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the missing directory has %q, %v", names, err)
-	}
-	if err := fs.MkdirAll(path, 0o700); err != nil {
-		t.Fatal(err)
-	}
-	fail()
-	if names, err := fs.List(path); err != nil || len(names) > 0 {
-		t.Errorf("the empty directory has %q, %v", names, err)
+		if names, err := fs.List(path + "/assembling"); err != nil || len(names) > 0 {
+			t.Errorf("the staging directory has %q, %v", names, err)
+		}
+		if _, err := Open(path, Options{FS: fs.Crash(crashfs.None, 1)}); !errors.Is(err, ErrAssembling) {
+			t.Errorf("Open: %v", err)
+		}
 	}
 }

@@ -20,7 +20,7 @@ var (
 	ErrFailed = errors.New("the data directory failed; fix the disk, then restart the node")
 	// ErrClosed is returned after Close.
 	ErrClosed = errors.New("the data directory is closed")
-	// ErrAssembling is returned if [Assemble] or [Retire] was interrupted in the directory.
+	// ErrAssembling is returned if [Assemble] or [Retire] has not finished in the directory; see also [MarkIncomplete].
 	ErrAssembling = errors.New("incomplete")
 	// ErrOccupied is returned by [Assemble] if the directory has files of a node.
 	ErrOccupied = errors.New("directory not empty")

@@ -58,11 +58,14 @@ func hasIdentity(fs fsys.FS, path string) (bool, error) {
 	// Check for an interrupted Retire before looking for the identity file. Retire may have moved the log away and left
 	// the identity file, and no node must start on such a directory.
 	case isStaging(fs, filepath.Join(path, retiringDir)):
-		return false, interrupted(path, "moved the node's files away")
+		return false, fmt.Errorf("%s is %w: the command that moved the node's files away was interrupted; "+
+			"repeat the command, or empty the directory", path, ErrAssembling)
 	case slices.Contains(names, identityFile):
 		return true, nil
 	case isStaging(fs, filepath.Join(path, assemblyDir)):
-		return false, interrupted(path, "created it")
+		return false, fmt.Errorf("%s is %w: a restore or an import into it has not finished; repeat the restore "+
+			"(if it has moved its source to a subdirectory, from there), or move all files out of the directory to start without data",
+			path, ErrAssembling)
 	}
 	// Refuse a directory that has node files but no identity file: a new ID would inherit the old state, log and vote.
 	for _, name := range ownFiles {
@@ -81,11 +84,6 @@ func hasIdentity(fs fsys.FS, path string) (bool, error) {
 			path, ErrForeign)
 	}
 	return false, nil
-}
-
-func interrupted(path, action string) error {
-	return fmt.Errorf("%s is %w: the command that %s was interrupted; repeat the command, or empty the directory",
-		path, ErrAssembling, action)
 }
 
 // isStaging reports whether path is a staging directory of Assemble or Retire, which contains only a node's files. A

@@ -14,8 +14,9 @@ import (
 
 // Retire durably moves a node's files from the data directory at path into a new subdirectory with the given name. It
 // reports whether there was a node to move, and returns [ErrInUse] if the node is running. An interrupted call can be
-// retried; until then, no node can start in the directory.
-func Retire(fs fsys.FS, path, name string) (moved bool, err error) {
+// retried; until then, no node can start in the directory. With forRestore, none can start afterwards either, as after
+// [MarkIncomplete].
+func Retire(fs fsys.FS, path, name string, forRestore bool) (moved bool, err error) {
 	if !isStaging(fs, filepath.Join(path, retiringDir)) {
 		if _, hasNode, err := LastStart(fs, path); !hasNode {
 			return false, err
@@ -28,7 +29,7 @@ func Retire(fs fsys.FS, path, name string) (moved bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	if err = retire(fs, path, name); err != nil {
+	if err = retire(fs, path, name, forRestore); err != nil {
 		err = fmt.Errorf("move the node's files to %s: %w", filepath.Join(path, name), err)
 	}
 	return err == nil, errors.Join(err, lock.Close())
@@ -81,7 +82,7 @@ func LastStart(fs fsys.FS, path string) (t time.Time, hasNode bool, err error) {
 
 // retire moves the node's files into the named subdirectory of path. It collects them in a staging directory first,
 // whose presence keeps a node from starting on a partly moved data directory.
-func retire(fs fsys.FS, path, name string) error {
+func retire(fs fsys.FS, path, name string, forRestore bool) error {
 	names, err := fs.List(path)
 	if err != nil {
 		return err
@@ -92,6 +93,13 @@ func retire(fs fsys.FS, path, name string) error {
 	}
 	if err := errors.Join(fs.MkdirAll(staging, 0o700), fsys.SyncDir(fs, path)); err != nil {
 		return err
+	}
+	if forRestore {
+		if err := createAssemblyDir(fs, path); err != nil {
+			// Leave the node usable. The staging directory stays if an earlier call has moved files to it.
+			_, _ = fs.Remove(filepath.Join(path, assemblyDir)), fs.Remove(staging)
+			return err
+		}
 	}
 	for _, file := range names {
 		if file != identityFile && !slices.Contains(ownFiles, file) {

@@ -75,7 +75,7 @@ func (m Member) restore(ctx context.Context, j *job) error {
 
 func (m Member) retire() error {
 	name := "replaced-" + time.Now().UTC().Format("20060102T150405.000Z")
-	moved, err := recovery.Retire(m.Dir, name)
+	moved, err := recovery.Retire(m.Dir, name, true)
 	if moved && m.Moved != nil {
 		m.Moved(filepath.Join(m.Dir, name))
 	}

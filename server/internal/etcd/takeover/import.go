@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/backup/restore"
 	"github.com/musterhq/muster/server/internal/etcd/etcddir"
@@ -112,6 +113,18 @@ func importDir(
 		return out, err
 	}
 	return out, r.confirm(dir, now)
+}
+
+// BeginRestore keeps a member from starting without data in dir if the restore or import that follows fails; see
+// [recovery.MarkIncomplete]. It leaves a directory alone whose next start has data, from muster or from etcd.
+func BeginRestore(dir string) (undo func()) {
+	r, now, _ := load(dir) // the restore reports the error
+	if now.hasEtcdFiles() || isStaged(dir) {
+		return func() {}
+	}
+	// The next start would move a node away whose subdirectory "member" was removed. The restore reports an error too.
+	undo, _ = recovery.MarkIncomplete(dir, r.wasRemoved(dir))
+	return undo
 }
 
 // Restore is like [restore.Run], but also supports data directories managed by scripts written for etcd. In a new

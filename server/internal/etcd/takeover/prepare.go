@@ -359,7 +359,7 @@ func resumeRecord(dir string, log *slog.Logger) (memberRecord, error) {
 
 // retire moves the files of the node that is being replaced to the subdirectory r.Retiring, and saves r.
 func (r *memberRecord) retire(dir string, log *slog.Logger) error {
-	moved, err := recovery.Retire(dir, r.Retiring)
+	moved, err := recovery.Retire(dir, r.Retiring, false)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,41 @@
+package server
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/network/transport"
+	"github.com/musterhq/muster/internal/private"
+	"github.com/musterhq/muster/internal/testkit/bubble"
+)
+
+// protectedNode returns the configuration of a node outside loopback, with a join token and an empty data directory.
+func protectedNode(t *testing.T) Config {
+	network := bubble.AsTCP(transport.NewMemory().Node("n1"))
+	cfg := Config{Listen: "n1:2379", Auth: Auth{BcryptCost: 4}, CacheBytes: 1 << 20}
+	cfg.Node = muster.Config{
+		Name: "n1", DataDir: t.TempDir(), Single: true, PeerListen: "n1:2380", Network: network, JoinToken: "the token of this cluster",
+	}
+	private.Options(&cfg.Node).ClientNetwork = network
+	return cfg
+}
+
+func TestNoServerStartsAfterAFailedRestore(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		cfg := protectedNode(t)
+		cfg.Node.AllowUnauthenticated = true
+		if _, err := Restore(filepath.Join(t.TempDir(), "missing"), cfg.Node.DataDir, RestoreOptions{}); !errors.Is(err, os.ErrNotExist) {
+			t.Fatal(err)
+		}
+		s, err := Start(t.Context(), cfg)
+		if err == nil {
+			s.Close()
+		}
+		if !errors.Is(err, muster.ErrData) {
+			t.Errorf("got %v, want ErrData", err)
+		}
+	})
+}
