@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"strings"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/warnings"
@@ -49,11 +50,13 @@ func (o RestoreOptions) finish(r restore.Result, err error) (muster.Restoration,
 			o.Missing(what)
 		}
 	}
+	r.Doubt = strings.Join(r.Missing, "\n")
 	return r.Restoration, err
 }
 
 // Restore creates the data directory of a new cluster from a snapshot file, as produced by Maintenance.Snapshot in
-// muster or etcd 3.4 to 3.7. See [muster.RestoreFrom].
+// muster or etcd 3.4 to 3.7. See [muster.RestoreFrom]. If data is left out, Restore restores the rest, and
+// describes the loss in Restoration.Doubt.
 //
 // The file argument may instead name a stopped etcd's data directory, and may then equal dir. To migrate a cluster of
 // several members, stop them all and call Restore on each, listing every peer address in Seeds. The members serve only

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
 
 // protectedNode returns the configuration of a node outside loopback, with a join token and an empty data directory.
@@ -21,6 +22,25 @@ func protectedNode(t *testing.T) Config {
 	}
 	private.Options(&cfg.Node).ClientNetwork = network
 	return cfg
+}
+
+// savedSnapshot returns a snapshot file with the given note. It has users if password is not empty.
+func savedSnapshot(t *testing.T, password string, note snapshot.Note) string {
+	t.Helper()
+	cfg, file := protectedNode(t), filepath.Join(t.TempDir(), "saved.db")
+	cfg.Node.AllowUnauthenticated, cfg.Auth.RootPassword = true, password
+	s, err := Start(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	if err := s.Ready(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := snapshot.SaveAs(t.Context(), s.store, file, file, snapshot.SaveOptions{Note: note}); err != nil {
+		t.Fatal(err)
+	}
+	return file
 }
 
 func TestNoServerStartsAfterAFailedRestore(t *testing.T) {
@@ -36,6 +56,15 @@ func TestNoServerStartsAfterAFailedRestore(t *testing.T) {
 		}
 		if !errors.Is(err, muster.ErrData) {
 			t.Errorf("got %v, want ErrData", err)
+		}
+	})
+}
+
+func TestRestoreReturnsWhatIsMissing(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		file := savedSnapshot(t, "", snapshot.Note{Doubt: []string{"a key", "a lease"}})
+		if r, err := Restore(file, t.TempDir(), RestoreOptions{Name: "n1"}); err != nil || r.Doubt != "a key\na lease" {
+			t.Errorf("got the doubt %q and %v", r.Doubt, err)
 		}
 	})
 }
