@@ -191,8 +191,8 @@ type Config struct {
 	//
 	// By default, a peer address outside loopback needs Token, JoinToken, or PeerTLS with an authority. Otherwise the
 	// node founds no cluster, and stops with [ErrConfig] when it would; with Single, Start returns that error. Start
-	// also refuses to open a peer port that was closed before. A cluster that already has one keeps running, but
-	// new nodes need approval; see [Node.Approve].
+	// also refuses to serve restored data there, or to open a peer port that was closed before. A cluster that already
+	// has one keeps running, but new nodes need approval; see [Node.Approve].
 	AllowUnauthenticated bool
 
 	// ClientAdvertise is the address at which clients reach this node, as published in the

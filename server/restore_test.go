@@ -4,7 +4,9 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/network/transport"
@@ -37,10 +39,50 @@ func savedSnapshot(t *testing.T, password string, note snapshot.Note) string {
 	if err := s.Ready(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+	time.Sleep(time.Second) // the server enables authentication in the background
 	if _, err := snapshot.SaveAs(t.Context(), s.store, file, file, snapshot.SaveOptions{Note: note}); err != nil {
 		t.Fatal(err)
 	}
 	return file
+}
+
+// The old cluster may have been protected by settings or by users that the restored one lacks.
+func TestRestoredDataIsNotServedAtAnOpenPort(t *testing.T) {
+	for name, tt := range map[string]struct {
+		password string
+		change   func(*Config)
+		refused  string
+	}{
+		"no users":      {"", func(*Config) {}, "the client port"},
+		"users":         {"secret", func(*Config) {}, ""},
+		"no join token": {"secret", func(c *Config) { c.Node.JoinToken = "" }, "the peer port"},
+		"token":         {"", func(c *Config) { c.Node.JoinToken, c.Node.Token = "", muster.NewToken(0) }, ""},
+		"token and TLS": {"", func(c *Config) { c.Node.JoinToken, c.Node.Token, c.TLS.Auto = "", muster.NewToken(0), true }, "the client port"},
+		"http":          {"", func(c *Config) { c.Listen = "http://n1:2379" }, ""},
+		"allowed":       {"", func(c *Config) { c.Node.AllowUnauthenticated = true }, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Run(t, func(t *testing.T) {
+				cfg := protectedNode(t)
+				tt.change(&cfg)
+				if _, err := Restore(savedSnapshot(t, tt.password, snapshot.Note{}), cfg.Node.DataDir, RestoreOptions{Name: "n1"}); err != nil {
+					t.Fatal(err)
+				}
+				for range 2 { // a refused start records nothing
+					s, err := Start(t.Context(), cfg)
+					if err == nil {
+						err = errors.Join(s.Ready(t.Context()), s.Close())
+					}
+					switch {
+					case tt.refused == "" && err != nil:
+						t.Fatal(err)
+					case tt.refused != "" && (!errors.Is(err, muster.ErrConfig) || !strings.Contains(err.Error(), tt.refused)):
+						t.Fatalf("got %v, want a refusal of %s", err, tt.refused)
+					}
+				}
+			})
+		})
+	}
 }
 
 func TestNoServerStartsAfterAFailedRestore(t *testing.T) {

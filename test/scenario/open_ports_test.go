@@ -154,16 +154,23 @@ func TestExistingOpenClusterNeedsApproval(t *testing.T) {
 	}
 }
 
-func TestRestoredOpenClusterNeedsApproval(t *testing.T) {
+func TestRestoredClusterOpensPortsOnlyOnRequest(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "snapshot")
 		saved := startCluster(t, mustertest.Options{Founders: 1})
 		propose(t, saved.Member("n1"), "saved")
 		saved.SaveSnapshot(t.Context(), file)
-		c := mustertest.New(t, mustertest.Options{Config: onTCP})
+		allowed := false
+		c := mustertest.New(t, mustertest.Options{Config: func(name string, cfg *muster.Config) {
+			onTCP(name, cfg)
+			cfg.AllowUnauthenticated = allowed
+		}})
 		c.RestoreSnapshot(file)
+		_, err := c.TryStart("n1")
+		checkRefusal(t, err, "n1")
+		allowed = true
 		c.Start()
-		checkNeedsApproval(t, c)
+		c.Ready(t.Context())
 		checkAppliedOnce(t, c, "saved")
 	})
 }

@@ -5,8 +5,8 @@ import "github.com/musterhq/muster/internal/network/wire"
 // A node with Config.OpenPorts must not found a cluster. But it may be a member that has lost its disk, and must then
 // rejoin its cluster. So it looks for a cluster like any other node, and gives up only when it would found one.
 
-// Forbidden reports whether this node must not found a cluster. A cluster that is restored, or whose genesis record
-// this node has already accepted, counts as existing.
+// Forbidden reports whether this node must not found a cluster. A cluster whose genesis record this node has
+// already accepted counts as existing. The ports of a restored node are checked when it starts.
 func (f *Formation) Forbidden() bool {
 	return len(f.cfg.OpenPorts) > 0 && f.d.Backup == "" && f.d.Stage != wire.Accepted
 }

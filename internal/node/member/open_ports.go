@@ -11,7 +11,7 @@ import (
 // An open port is an address outside loopback at which a node accepts callers without credentials. Unless the operator
 // has asked for open ports, three rules apply:
 //
-//   - A node with an open port founds no cluster; see package formation.
+//   - A node with an open port founds no cluster; see package formation and [Member.checkRestoredPorts].
 //   - A member refuses to open a port that was closed at its last start; see [Member.updateClosedPorts].
 //   - Any other member with an open port keeps running, but new nodes need approval; see membership.PlanJoin.
 
@@ -73,10 +73,11 @@ func (m *Member) checkClosedPorts() error {
 	return nil
 }
 
-// checkRestoredPorts returns [ErrConfig] if restored data had a cluster token, but would now be served at an open port.
+// checkRestoredPorts returns [ErrConfig] if restored data would be served at an open port. The old cluster may have
+// been protected by settings that no backup records, or by users that were lost.
 func (m *Member) checkRestoredPorts() error {
-	if ports := m.approvals.openPorts(); len(ports) > 0 && m.state.Restored.Keyring && !m.cfg.Features.Has(wire.FeatureToken) {
-		return m.openPortError("the restored data had a cluster token, and is not served without one", ports)
+	if ports := m.approvals.openPorts(); len(ports) > 0 {
+		return m.openPortError("the restored data is not served", ports)
 	}
 	return nil
 }

@@ -91,7 +91,7 @@ func (m *Member) loadRestored() error {
 
 // loadBackup loads a restored node's snapshot into the state machine. Doing so at startup makes an unusable snapshot
 // fail early, before the node has promised anything to other nodes. It returns [ErrConfig] if the node would serve
-// the data of a cluster that had a token at an open port.
+// the data at an open port.
 func (m *Member) loadBackup() error {
 	if m.state.Restored == nil || m.state.DropsBackup() {
 		return nil

@@ -217,7 +217,7 @@ func (e *episode) salvage(m *member) {
 	const path = "/virtual/saved.db"
 	defer e.stopAll()()
 	e.reach(operatorSalvages)
-	report, err := snapshot.Salvage(m.Context(), servertest.DataDir, path, snapshot.SalvageOptions{})
+	report, err := snapshot.Salvage(m.Context(), servertest.DataDir, path, snapshot.SalvageOptions{AllowLostUsers: true})
 	e.say("the operator saves what is intact on %s: %+v, error: %v", m.Name, report, err)
 	if err != nil {
 		e.fail("nothing can be saved after damage to one file of %s: %v", m.Name, err)

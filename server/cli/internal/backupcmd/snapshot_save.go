@@ -47,8 +47,9 @@ FILE then is that of Node.Backup; see docs/library/backup.md.
 With --data-dir, the command reads the data directory of a stopped member instead, and
 changes nothing in it. If files are damaged, it saves the newest state that is intact,
 and lists the revisions, log entries and keys that are missing. It exits with 8 then, and also
-if the cluster had other members, which may have later writes. It prepares the file
-beside FILE, where it needs up to five times the size of all keys and values.`,
+if the cluster had other members, which may have later writes. If users may be lost, it needs
+--allow-doubtful. It prepares the file beside FILE, where it needs up to five times the size of
+all keys and values.`,
 	}
 	var flags formatFlags
 	var stopped snapshot.SalvageOptions
@@ -67,7 +68,7 @@ beside FILE, where it needs up to five times the size of all keys and values.`,
 		if err = cmp.Or(err, checkOutput(p, s.Printer, file, *overwrite)); err != nil {
 			return err
 		}
-		stopped.Format = format
+		stopped.Format, stopped.AllowLostUsers = format, *allowDoubt
 		defer p.ShowElapsed("saving")()
 		switch {
 		case s.Local && cmd.Flags().Changed("endpoint"):

@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/kv/storefs"
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -39,6 +40,9 @@ type SalvageOptions struct {
 	// SkipLost also applies the log entries that follow a lost one. The result is a state that the cluster never
 	// had: revisions may differ, and transactions may take another branch.
 	SkipLost bool
+	// AllowLostUsers saves a store that may have lost users, roles, or that authentication is enabled. A cluster that
+	// is restored from it may give all keys to every client.
+	AllowLostUsers bool
 	// Progress is called from time to time while the file is written. It may be nil.
 	Progress func(percent int)
 	// Inspect, if not nil, is called with the state that is saved.
@@ -62,6 +66,11 @@ func Salvage(ctx context.Context, dir, path string, opt SalvageOptions) (r Salva
 		r.OtherMembers, r.BetterCopy = !remains.Alone, remains.BetterCopy
 		if r.Complete = r.isComplete(); !r.Complete && r.Revision <= 1 && r.Index <= 1 {
 			return ErrNothingLeft
+		}
+		if r.Store.Users && !opt.AllowLostUsers {
+			return fmt.Errorf("%w: the store in %s may have lost its users, so every client could get all keys. "+
+				"Restore a backup. Or run `muster snapshot save saved.db --data-dir %s --allow-doubtful`, restore that file, "+
+				"and check the users and `muster auth status` before clients can connect", muster.ErrData, dir, wording.ShellQuote(dir))
 		}
 		if opt.Inspect != nil {
 			if err := opt.Inspect(best.store); err != nil {

@@ -192,6 +192,7 @@ func (m *member) save(what string, opt snapshot.SalvageOptions) snapshot.Salvage
 	m.t.Helper()
 	m.Kill()
 	before := m.Disk().String()
+	opt.AllowLostUsers = true
 	r, err := snapshot.Salvage(m.Context(), servertest.DataDir, savedFile, opt)
 	if err != nil {
 		m.t.Fatalf("%s: %v", what, err)
@@ -588,6 +589,34 @@ func TestOldEntryIsDamagedOnAllMembers(t *testing.T) {
 			if lacking := m.lacking(h); len(lacking) > 0 {
 				t.Errorf("%s lacks %d writes", h.Name, len(lacking))
 			}
+		}
+	})
+}
+
+// A cluster that is restored without its users gives all keys to every client that it admits.
+func TestLostUsersAreSavedOnlyOnRequest(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		m := found(t, c, 1, true)
+		m.fill(1000)
+		m.Stop()
+		for _, file := range slices.Concat(m.files(tables), m.files("snapshot/*/data/db/*.sst")) {
+			if b, _ := m.Disk().ReadFile(file); bytes.Contains(b, []byte("reader")) {
+				m.harm(file, "delete")
+			}
+		}
+		before := m.Disk().String()
+		_, saveErr := snapshot.Salvage(m.Context(), servertest.DataDir, savedFile, snapshot.SalvageOptions{})
+		_, restoreErr := restore.Run(m.Context(), restore.Member{Dir: servertest.DataDir}, servertest.DataDir, restore.Options{Name: m.Name})
+		for _, err := range []error{saveErr, restoreErr} {
+			if !errors.Is(err, muster.ErrData) || !strings.Contains(err.Error(), "--allow-doubtful") {
+				t.Errorf("got %v, want a refusal that names the flag", err)
+			}
+		}
+		if _, err := m.Disk().Stat(savedFile); err == nil || strings.Contains(m.Disk().String(), "replaced-") {
+			t.Fatalf("the disk has changed from\n%s\nto\n%s", before, m.Disk())
+		}
+		if r := m.save("the users", snapshot.SalvageOptions{}); !r.Store.Users {
+			t.Errorf("missing: %q", r.Missing())
 		}
 	})
 }
