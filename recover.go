@@ -37,6 +37,9 @@ type ForceNewOptions struct {
 	// rolled-back disk (see ErrRolledBack), which is useful when no other member has more data, and a member whose
 	// state differs from the majority's (see ErrStateDiffers).
 	Outdated bool
+	// KeepRevisions lets a cluster with package kv or server use the revisions of lost writes again. Clients that watch
+	// then miss changes without an error. By default, such a cluster needs [RecoverOptions.Command]; see kv.EncodeBump.
+	KeepRevisions bool
 }
 
 // ForceNew re-forms a cluster that has lost its majority for good. The member whose data
@@ -50,7 +53,7 @@ type ForceNewOptions struct {
 // are a majority, they continue as a second cluster. The term jumps above theirs; see [Node.Lead].
 //
 // The result is durable when ForceNew returns. After an error or a crash, call it again to finish
-// what it began. Errors: ErrData, ErrDisk.
+// what it began. Errors: ErrData, ErrDisk, and ErrConfig; see [ForceNewOptions.KeepRevisions].
 func ForceNew(dir string, opt ForceNewOptions) (Reformation, error) {
 	return Recover(dir, RecoverOptions{ForceNewOptions: opt})
 }
@@ -84,7 +87,7 @@ type RecoverOptions struct {
 func Recover(dir string, opt RecoverOptions) (Reformation, error) {
 	out, err := recovery.ForceNew(dir, recovery.Options{
 		Cluster: opt.Cluster, Outdated: opt.Outdated, Now: recovery.TimeForFirstTerm(nil), Command: opt.Command, Survivors: opt.Survivors,
-		VoterZones: opt.VoterZones, Revision: opt.Revision,
+		VoterZones: opt.VoterZones, Revision: opt.Revision, GuardRevisions: !opt.KeepRevisions,
 	})
 	return Reformation(out), recovery.Classify(err)
 }

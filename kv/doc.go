@@ -17,6 +17,7 @@
 // To read, call [Store.Range] or [Store.ReadTxn] from any goroutine. They read this member's state, so call
 // Node.ReadIndex first for a linearizable read. To watch keys, call [Store.NewWatches].
 //
-// To back up and restore the store, call Node.Backup and muster.RestoreFrom. To exchange it with etcd or muster's server,
+// To back up and restore the store, call Node.Backup and muster.RestoreFrom. The restored cluster raises its revision
+// above those of the old one, and marks its history as compacted. To exchange the store with etcd or muster's server,
 // call [Store.Export], or call [Import] and [PrepareFounding] from the callback muster.RestoreOptions.Import.
 package kv

@@ -43,6 +43,7 @@ type machine interface {
 	statemachine.Machine
 	statemachine.Verifier
 	storehooks.Copier
+	storehooks.Jumper
 	storehooks.Preparer
 	storehooks.Sized
 	storehooks.Waiter

@@ -67,6 +67,13 @@ func (s *Store) NextJump(now time.Time) int64 {
 	return JumpRevision(max(st.Current, st.Founding.JumpAbove)+MinJump, now)
 }
 
+// JumpCommand implements storehooks.Jumper, for a store that was restored without [PrepareFounding].
+func (s *Store) JumpCommand(now time.Time) []byte {
+	current, _ := s.Revision()
+	command, _ := EncodeBump(JumpRevision(current+MinJump, now) - current) // the amount is always in range
+	return command
+}
+
 // EncodeJump encodes the command that raises the revision to the given one if a jump is due; see [Store.JumpDue].
 // Otherwise the command does nothing, so it is safe to repeat. It bypasses permissions and alarms.
 func EncodeJump(revision int64) []byte {

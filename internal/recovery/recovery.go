@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
@@ -34,6 +35,8 @@ type Options struct {
 	// disk was rolled back to an older state.
 	Outdated   bool
 	VoterZones []string // see muster.RecoverOptions
+	// GuardRevisions refuses to re-form the cluster of a kv.Store without a Command, unless no write can be lost.
+	GuardRevisions bool
 
 	member.ReformOptions // ForceNew sets Policy
 }
@@ -278,6 +281,13 @@ func (p *stopped) unfit(r *cluster.Inspection) string {
 	return ""
 }
 
+// mayReuseRevisions reports whether the member has a kv.Store, and may lack acknowledged writes.
+func (p *stopped) mayReuseRevisions(r *cluster.Inspection) bool {
+	program := filekind.ProgramOf(p.dir.FS(), p.dir.Path())
+	hasAll := len(r.Members) == 1 && !r.Joint && r.MissedGenerations == 0 && !r.LogInDoubt && !r.NeedsOutdated()
+	return !hasAll && (program == filekind.StoreProgram || program == filekind.ServerProgram)
+}
+
 func (p *stopped) forceNew(opt Options) (Outcome, error) {
 	r := p.report()
 	if opt.Outdated && r.NeedsOutdated() {
@@ -290,6 +300,10 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 	case name != "" && name != r.Cluster:
 		return Outcome{Inspection: r}, fmt.Errorf("%w: it belongs to cluster %q, not %q; check the path of the directory",
 			ErrUnfit, r.Cluster, name)
+	}
+	if opt.GuardRevisions && len(opt.Command) == 0 && p.mayReuseRevisions(&r) {
+		return Outcome{Inspection: r}, fmt.Errorf("%w: nothing was changed, because the revisions of lost writes would be used again; "+
+			"run `muster recover force-new`, pass kv.EncodeBump's command to Recover, or set KeepRevisions", member.ErrConfig)
 	}
 	var err error
 	if opt.Policy, err = recoveryPolicy(&r, opt); err != nil {

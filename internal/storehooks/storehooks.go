@@ -3,6 +3,7 @@ package storehooks
 
 import (
 	"context"
+	"time"
 
 	"github.com/musterhq/muster/statemachine"
 )
@@ -77,4 +78,11 @@ type Waiter interface {
 	// called before Close when the node is about to stop, possibly during any
 	// other method.
 	Interrupt()
+}
+
+// Jumper is implemented by machines whose clients rely on revisions that are never used twice.
+type Jumper interface {
+	// JumpCommand returns a command that raises the revision above all that a lost cluster may have reached from the
+	// current state by the given time, or nil. The result depends only on the state and the time.
+	JumpCommand(now time.Time) []byte
 }

@@ -7,6 +7,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
@@ -14,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/storehooks"
 )
 
 // Restored is the state of a node between its restore from a backup and its first start as
@@ -182,7 +186,29 @@ func (m *Member) recordFounders() error {
 	// Set the new term only in the hard state. The snapshot's term must be equal on all founders, whichever release
 	// they run.
 	hs := hardState(m.state.foundingTerm(g.Term, m.cfg.Started), snap.Index)
-	return m.disk.Log.Append([]raftlog.Batch{{HardState: hs, Sync: true}})
+	// All founders must derive the same jump from the time, so several take the time from their genesis record.
+	micros := g.Term
+	if len(g.Founders) == 1 {
+		micros = hs.GetTerm()
+	}
+	return m.disk.Log.Append([]raftlog.Batch{{Entries: m.jumpEntry(snap, time.UnixMicro(int64(micros))), HardState: hs, Sync: true}})
+}
+
+// jumpEntry returns the log entry that raises the revision of a store that was restored from a file of Node.Backup, or
+// nil. Only such a restore records the backup's term. It has no state machine, so it can't prepare the store as others do.
+//
+// Every founder writes the same entry, so the first leader commits it before any other command.
+func (m *Member) jumpEntry(snap *snapshot.Snapshot, now time.Time) []*raftpb.Entry {
+	store, ok := m.disk.Machine.(storehooks.Jumper)
+	if !ok || m.state.Restored.Term == 0 || m.disk.Log.LastIndex() > snap.Index {
+		return nil
+	}
+	command := store.JumpCommand(now)
+	if command == nil {
+		return nil
+	}
+	data := wire.AppendGroup([]byte{byte(wire.EntryCommands)}, wire.RequestID{}, [][]byte{command})
+	return []*raftpb.Entry{{Index: new(snap.Index + 1), Term: new(snap.Term), Data: data}}
 }
 
 // dropRestored empties the log and deletes the restored snapshot, so that the node starts like any other new member. No

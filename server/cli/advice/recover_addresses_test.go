@@ -78,7 +78,7 @@ func TestWritesAreListedWithoutARecordedRevision(t *testing.T) {
 		if _, err := w.try("n1", "recover writes --data-dir "+w.path("n1")); err == nil {
 			w.t.Fatal("a member that knows of no recovery has listed its writes")
 		}
-		_, err := muster.ForceNew(w.path("n2"), muster.ForceNewOptions{})
+		_, err := muster.ForceNew(w.path("n2"), muster.ForceNewOptions{KeepRevisions: true})
 		w.check(err)
 		w.start("n2 n1")
 		w.until("n1 has stopped", func() bool { return w.host("n1").server.Err() != nil })

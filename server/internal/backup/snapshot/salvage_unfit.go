@@ -14,7 +14,7 @@ import (
 // Recover is like [muster.Recover], but refuses a member that would be unable to start afterwards. Otherwise the
 // operator might discard the other members, and with them the last intact copy. The optional callback gets the member's
 // inspection before anything is changed, and can abort the recovery by returning an error. opt.Command must be a
-// command of a kv.Store.
+// command of a kv.Store. Without one, the revisions are kept.
 func Recover(
 	ctx context.Context, dir string, opt muster.RecoverOptions, inspected func(*muster.Inspection) error,
 ) (muster.Reformation, error) {
@@ -39,6 +39,7 @@ func Recover(
 	if opt.Revision == 0 && len(r.Members) > 1 {
 		opt.Revision = CommittedRevision(ctx, &r)
 	}
+	opt.KeepRevisions = true
 	return muster.Recover(dir, opt)
 }
 

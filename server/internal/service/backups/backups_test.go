@@ -414,7 +414,7 @@ func TestReformedClusterStartsItsOwnSeries(t *testing.T) {
 		c := newCluster(t, 1, nil)
 		original := c.set(c.settings()).Series
 		c.stop(0)
-		_, err := muster.ForceNew(c.configs[0].Node.DataDir, muster.ForceNewOptions{})
+		_, err := muster.ForceNew(c.configs[0].Node.DataDir, muster.ForceNewOptions{KeepRevisions: true})
 		c.check(err)
 		c.start(0)
 		st := c.await("a new series", func(st backups.Status) bool { return st.OK && st.Series != original })

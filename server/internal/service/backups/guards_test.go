@@ -84,7 +84,7 @@ func TestARecoveredClusterWritesNoPlainTextUnlessTold(t *testing.T) {
 					c.check(err)
 				default:
 					cfg.Node.DataDir = stale
-					_, err = muster.ForceNew(stale, muster.ForceNewOptions{})
+					_, err = muster.ForceNew(stale, muster.ForceNewOptions{KeepRevisions: true})
 					c.check(err)
 				}
 				if how != "re-formed" {
@@ -228,7 +228,7 @@ func TestNoPlainTextBesideEncrypted(t *testing.T) {
 			before := c.awaitOK().Series
 			c.stop(0)
 			c.check(os.CopyFS(c.dir, os.DirFS(withEncryptedBackups(t, false))))
-			_, err := muster.ForceNew(c.configs[0].Node.DataDir, muster.ForceNewOptions{})
+			_, err := muster.ForceNew(c.configs[0].Node.DataDir, muster.ForceNewOptions{KeepRevisions: true})
 			c.check(err)
 			c.start(0)
 			c.await("backups in a new series", func(st backups.Status) bool { return st.OK && st.Series != before })

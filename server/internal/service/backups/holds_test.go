@@ -102,7 +102,7 @@ func TestASeriesIsNotBegunAgainBelowAnEmptyMountPoint(t *testing.T) {
 		},
 		"re-formed": func(c *cluster) {
 			c.stop(0)
-			_, err := muster.ForceNew(c.configs[0].Node.DataDir, muster.ForceNewOptions{})
+			_, err := muster.ForceNew(c.configs[0].Node.DataDir, muster.ForceNewOptions{KeepRevisions: true})
 			c.check(err)
 			c.start(0)
 		},
