@@ -106,7 +106,7 @@ func verifyFile(ctx context.Context, fs fsys.FS, path string) (size int64, err e
 	if err != nil {
 		return 0, err
 	}
-	return info.Size(), Verify(ctx, file, Options{Library: true})
+	return info.Size(), verify(ctx, file, Options{Library: true})
 }
 
 // Stream writes the snapshot to w, verifies it on the way, and returns its size. After an error, what was

@@ -101,7 +101,7 @@ func TestStreamsAndFilesGiveTheSameResult(t *testing.T) {
 			"file":           func() io.Reader { return fileAt(t, 0, saved) },
 			"rest of a file": func() io.Reader { return fileAt(t, 10, saved) },
 		} {
-			must(t, Verify(t.Context(), open(), Options{}))
+			must(t, Verify(t.Context(), open()))
 			info, err := Describe(t.Context(), open(), opt)
 			if err != nil || info.Hash != hash || info.Keys != sampleKeys || info.Bytes != int64(len(saved)) {
 				t.Errorf("%s: Describe returned %+v, %v; want the hash %+v", name, info, err, hash)
@@ -177,7 +177,7 @@ func TestVerifyNamesTheCause(t *testing.T) {
 		"old format, no checksum": {old[:len(old)-ChecksumLen], etcdsnap.ErrDamaged},
 		"old format, extra byte":  {slices.Concat(old, []byte{0}), etcdsnap.ErrDamaged},
 	} {
-		if err := Verify(t.Context(), bytes.NewReader(c.file), Options{}); !errors.Is(err, c.want) {
+		if err := Verify(t.Context(), bytes.NewReader(c.file)); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		}
 	}
@@ -197,11 +197,10 @@ func TestDamageIsFoundAnywhere(t *testing.T) {
 		for at := 0; at < len(saved); at += 1 + min(at, len(saved)-at)/4 {
 			changed := bytes.Clone(saved)
 			changed[at] ^= 0x10
-			if Verify(t.Context(), bytes.NewReader(changed), Options{}) == nil ||
-				Verify(t.Context(), bytes.NewReader(saved[:at]), Options{}) == nil {
+			if Verify(t.Context(), bytes.NewReader(changed)) == nil || Verify(t.Context(), bytes.NewReader(saved[:at])) == nil {
 				t.Fatalf("a change or a cut at byte %d of %d is accepted", at, len(saved))
 			}
-			err := Verify(t.Context(), io.MultiReader(bytes.NewReader(saved[:at]), iotest.ErrReader(broken)), Options{})
+			err := Verify(t.Context(), io.MultiReader(bytes.NewReader(saved[:at]), iotest.ErrReader(broken)))
 			if !errors.Is(err, broken) || errors.Is(err, etcdsnap.ErrDamaged) {
 				t.Fatalf("the reader fails at byte %d: %v", at, err)
 			}
@@ -226,7 +225,7 @@ func TestContextStopsEachStep(t *testing.T) {
 		},
 		"Save, writing": func(ctx context.Context, cancel cancelOnWrite) error { return Save(ctx, cancel, s, SaveOptions{}) },
 		"Verify": func(ctx context.Context, cancel cancelOnWrite) error {
-			return Verify(ctx, io.TeeReader(bytes.NewReader(saved), cancel), Options{})
+			return Verify(ctx, io.TeeReader(bytes.NewReader(saved), cancel))
 		},
 		"Describe": func(ctx context.Context, cancel cancelOnWrite) error {
 			_, err := Describe(ctx, bytes.NewReader(saved), Options{TempDir: temp, Verified: func(int64) { cancel() }})

@@ -88,7 +88,7 @@ func TestPackedSnapshotsGiveTheSameResult(t *testing.T) {
 			if err != nil || got != want {
 				t.Errorf("%s: got the sum %x, %v; want %x", name, got, err, want)
 			}
-			if err := Verify(t.Context(), iotest.HalfReader(bytes.NewReader(file)), Options{}); err != nil {
+			if err := Verify(t.Context(), iotest.HalfReader(bytes.NewReader(file))); err != nil {
 				t.Errorf("%s as a stream: %v", name, err)
 			}
 			wantEmpty(t, opt.TempDir)
@@ -168,7 +168,7 @@ func TestNestingIsLimited(t *testing.T) {
 	for range 7 {
 		file = packed(t, ".gz", file)
 	}
-	if err := Verify(t.Context(), bytes.NewReader(file), Options{}); err == nil || !strings.Contains(err.Error(), "nested") {
+	if err := Verify(t.Context(), bytes.NewReader(file)); err == nil || !strings.Contains(err.Error(), "nested") {
 		t.Error(err)
 	}
 }
@@ -217,7 +217,7 @@ func TestBzip2(t *testing.T) {
 			t.Errorf("%s: got the sum %x, %v; want %x", name, got, err, want)
 		}
 	}
-	if err := Verify(t.Context(), bytes.NewReader(file[:len(file)-1]), Options{}); err == nil {
+	if err := Verify(t.Context(), bytes.NewReader(file[:len(file)-1])); err == nil {
 		t.Error("a file without the end of its checksum was accepted")
 	}
 }

@@ -24,7 +24,9 @@ var ErrNoChecksum = errors.New("the file does not end with a checksum: it is inc
 
 // Verify reads a whole snapshot and verifies its checksums. The errors include [ErrNoChecksum],
 // [etcdsnap.ErrDamaged], [etcdsnap.ErrForeign], and those of ctx and r.
-func Verify(ctx context.Context, r io.Reader, opt Options) error {
+func Verify(ctx context.Context, r io.Reader) error { return verify(ctx, r, Options{}) }
+
+func verify(ctx context.Context, r io.Reader, opt Options) error {
 	return withName(r, find(ctx, r, opt, func(snapshot io.Reader, _ int64) error {
 		_, err := scan(ctx, snapshot, false)
 		return err

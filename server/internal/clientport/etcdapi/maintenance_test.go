@@ -224,7 +224,7 @@ func TestSnapshot(t *testing.T) {
 		t.Fatalf("a snapshot of %d bytes, version %q, %v", len(file), resp.Version, err)
 	}
 	path := filepath.Join(t.TempDir(), "snapshot")
-	if err := errors.Join(os.WriteFile(path, file, 0o600), snapshot.Verify(ctx, bytes.NewReader(file), snapshot.Options{})); err != nil {
+	if err := errors.Join(os.WriteFile(path, file, 0o600), snapshot.Verify(ctx, bytes.NewReader(file))); err != nil {
 		t.Fatal(err)
 	}
 	if h, err := etcdsnap.Open(ctx, path); err != nil || h.Revision != 41 {
