@@ -19,6 +19,7 @@ var (
 	musterFlag  = flag.String("muster", "", "a commit or an absolute path to test instead of this tree")
 	releaseFlag = flag.String("release", string(testproc.LastRelease), "the last release, as a commit or an absolute path")
 	roundsFlag  = flag.Int("rounds", 5, "in how many rounds a difference must show before a scenario fails")
+	allFlag     = flag.Bool("all-counts", false, "play on all three servers, even if their counts can't change the verdict")
 )
 
 func TestMain(m *testing.M) {
@@ -33,10 +34,22 @@ type scenario struct {
 	conditions conditions
 	play       func(*trial)
 
-	deep bool // runs only at full depth
-	// busy scenarios need the processors, so the servers take turns. Otherwise they run at the same time.
-	busy bool
+	deep  bool // runs only at full depth
+	order order
 }
+
+// An order says which servers play a scenario at the same time.
+type order int
+
+const (
+	// todayFirst plays today's build alone, and then the other servers together, if their counts are needed.
+	todayFirst order = iota
+	// oneByOne is like todayFirst, but the other servers take turns too. It is for scenarios that need the processors.
+	oneByOne
+	// allAtOnce is for scenarios that end watches or change the leader on every server. The counts of the other servers
+	// are then always needed, and playing them later would only take longer.
+	allAtOnce
+)
 
 // A server is one of the three programs that are compared.
 type server struct {
@@ -88,14 +101,7 @@ func (s scenario) compare(t *testing.T, servers [3]server) {
 	var all results
 	for round := 1; ; round++ {
 		all = append(all, [3]*counts{})
-		if s.busy {
-			s.playOn(t, all, servers, today)
-			for _, other := range s.references(all) {
-				s.playOn(t, all, servers, other)
-			}
-		} else {
-			s.playOn(t, all, servers, append(s.references(all), today)...)
-		}
+		s.playRound(t, all, servers)
 		if t.Failed() {
 			return
 		}
@@ -111,11 +117,29 @@ func (s scenario) compare(t *testing.T, servers [3]server) {
 	}
 }
 
-// references returns the servers that must play beside today's build. The quick run leaves out a server whose further
-// counts can't change the verdict.
+// playRound plays the last round of all, in the scenario's order.
+func (s scenario) playRound(t *testing.T, all results, servers [3]server) {
+	if s.order == allAtOnce {
+		s.playOn(t, all, servers, append(s.references(all), today)...)
+		return
+	}
+	s.playOn(t, all, servers, today)
+	switch {
+	case t.Failed():
+	case s.order == oneByOne:
+		for _, other := range s.references(all) {
+			s.playOn(t, all, servers, other)
+		}
+	default:
+		s.playOn(t, all, servers, s.references(all)...)
+	}
+}
+
+// references returns the servers that must play besides today's build. Without -all-counts, it leaves out a server whose
+// further counts can't change the verdict.
 func (s scenario) references(all results) []int {
 	return slices.DeleteFunc([]int{etcd, release}, func(other int) bool {
-		return !depth.Full() && !all.mayBeWorse(s.name, other)
+		return !*allFlag && !all.mayBeWorse(s.name, other)
 	})
 }
 

@@ -124,10 +124,11 @@ func (r results) worse(scenario string) []string {
 	})
 }
 
-// mayBeWorse reports whether today's build can still end up worse than the other server.
+// mayBeWorse reports whether today's build can still end up worse than the other server. It ignores forbidden
+// measures, which no count of that server can clear.
 func (r results) mayBeWorse(scenario string, other int) bool {
 	return r[0][today] == nil || slices.ContainsFunc(r.measures(), func(m string) bool {
-		return r.isWorse(scenario, m, other)
+		return !r[0][today].isForbidden(m) && r.isWorse(scenario, m, other)
 	})
 }
 

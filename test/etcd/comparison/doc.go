@@ -5,12 +5,13 @@
 // Every scenario starts from a store with history, which is compacted once a second. Each member has a quiet client,
 // whose watches and waits for a lock get no event until the scenario ends.
 //
-// By default it runs the regression scenarios and a few events, most of them with etcd's Go client alone. It leaves out
-// etcd or the release as soon as its counts can't change the verdict. With TEST_DEEP=1 it runs each event under each
-// test condition, and each change of users with each kind of login, on all three servers. From the repository's root:
+// By default it runs the regression scenarios and a few events, most of them with etcd's Go client alone. With
+// TEST_DEEP=1 it runs each event under each test condition, and each change of users with each kind of login. At both
+// depths it leaves out etcd or the release as soon as its counts can't change the verdict, unless -all-counts is given.
+// From the repository's root:
 //
 //	make comparison
-//	make comparison TEST_DEEP=1 COMPARISON='-run /leader-pause'
+//	make comparison TEST_DEEP=1 COMPARISON='-run /leader-pause -all-counts'
 //	make comparison COMPARISON='-muster cba57176 -release a3e23442 -rounds 1'
 //	make comparison COMPARISON='-muster 0235ff49 -release cba57176 -rounds 1'
 //

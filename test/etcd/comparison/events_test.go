@@ -66,22 +66,23 @@ var allConditions = []struct {
 // allEvents lists what happens to a cluster of three. Each event ends with all members serving.
 var allEvents = []struct {
 	name   string
+	order  order
 	happen func(*trial)
 }{
-	{"leader-crash", func(r *trial) { r.crash(r.leader()) }},
-	{"leader-stop", func(r *trial) { r.stop(r.leader()) }},
-	{"leader-pause", func(r *trial) { r.freeze(r.leader()) }},
-	{"leader-replacement", func(r *trial) { r.replace(r.leader()) }},
-	{"follower-crash", func(r *trial) { r.crash(r.after(r.leader())) }},
-	{"follower-stop", func(r *trial) { r.stop(r.after(r.leader())) }},
-	{"follower-pause", func(r *trial) { r.freeze(r.after(r.leader())) }},
-	{"follower-replacement", func(r *trial) { r.replace(r.after(r.leader())) }},
-	{"rolling-restart", (*trial).rollingRestart},
-	{"joiner-unreachable", func(r *trial) { r.replaceAfterMistake(r.startUnreachable) }},
-	{"joiner-stale-seeds", func(r *trial) { r.replaceAfterMistake(r.startWithStaleSeeds) }},
-	{"bulk-delete", (*trial).bulkDelete},
-	{"bulk-revoke", (*trial).bulkRevoke},
-	{"write-burst", (*trial).writeBurst},
+	{"leader-crash", allAtOnce, func(r *trial) { r.crash(r.leader()) }},
+	{"leader-stop", allAtOnce, func(r *trial) { r.stop(r.leader()) }},
+	{"leader-pause", allAtOnce, func(r *trial) { r.freeze(r.leader()) }},
+	{"leader-replacement", allAtOnce, func(r *trial) { r.replace(r.leader()) }},
+	{"follower-crash", allAtOnce, func(r *trial) { r.crash(r.after(r.leader())) }},
+	{"follower-stop", allAtOnce, func(r *trial) { r.stop(r.after(r.leader())) }},
+	{"follower-pause", todayFirst, func(r *trial) { r.freeze(r.after(r.leader())) }},
+	{"follower-replacement", allAtOnce, func(r *trial) { r.replace(r.after(r.leader())) }},
+	{"rolling-restart", allAtOnce, (*trial).rollingRestart},
+	{"joiner-unreachable", allAtOnce, func(r *trial) { r.replaceAfterMistake(r.startUnreachable) }},
+	{"joiner-stale-seeds", allAtOnce, func(r *trial) { r.replaceAfterMistake(r.startWithStaleSeeds) }},
+	{"bulk-delete", todayFirst, (*trial).bulkDelete},
+	{"bulk-revoke", todayFirst, (*trial).bulkRevoke},
+	{"write-burst", todayFirst, (*trial).writeBurst},
 }
 
 // allLogins lists the ways in which clients identify themselves during the events of authEvents. python-etcd3
@@ -124,17 +125,17 @@ var quickScenarios = map[string][]string{
 // scenarios returns the regressions, each event under each of the conditions, and each change of users with each login.
 func scenarios() []scenario {
 	all := slices.Clone(regressions)
-	add := func(name string, c conditions, happen func(*trial), clients ...string) {
+	add := func(name string, o order, c conditions, happen func(*trial), clients ...string) {
 		few, quick := quickScenarios[name]
 		if !depth.Full() {
 			clients = few
 		}
 		play := func(r *trial) { r.playEvent(happen, clients) }
-		all = append(all, scenario{name: name, members: 3, conditions: c, play: play, deep: !quick})
+		all = append(all, scenario{name: name, members: 3, conditions: c, play: play, deep: !quick, order: o})
 	}
 	for _, c := range allConditions {
 		for _, e := range allEvents {
-			add(e.name+"-"+c.name, c.conditions, e.happen, kubernetes, goClient, python, node)
+			add(e.name+"-"+c.name, e.order, c.conditions, e.happen, kubernetes, goClient, python, node)
 		}
 	}
 	for _, l := range allLogins {
@@ -143,7 +144,7 @@ func scenarios() []scenario {
 			if e.authDisabled {
 				clients = []string{goClient} // npm's etcd3 doesn't start with a password until authentication is enabled
 			}
-			add(e.name+"-"+l.name, conditions{login: l.login, authDisabled: e.authDisabled}, e.happen, clients...)
+			add(e.name+"-"+l.name, todayFirst, conditions{login: l.login, authDisabled: e.authDisabled}, e.happen, clients...)
 		}
 	}
 	return all

@@ -21,12 +21,12 @@ import (
 
 // regressions are the scenarios for faults that a release had, and that need clients of their own.
 var regressions = []scenario{
-	{name: "regression-watches", members: 3, conditions: conditions{slowSyncs: true}, play: watchesOutliveTheLeader},
-	{name: "regression-ranges", members: 1, conditions: conditions{slowReads: true}, play: uncachedRanges, busy: true},
+	{name: "regression-watches", members: 3, conditions: conditions{slowSyncs: true}, play: watchesOutliveTheLeader, order: allAtOnce},
+	{name: "regression-ranges", members: 1, conditions: conditions{slowReads: true}, play: uncachedRanges, order: oneByOne},
 	{name: "regression-slow-puts", members: 1, conditions: conditions{smallMemory: true}, play: putsOnOneConnection},
-	{name: "regression-burst", members: 1, conditions: conditions{smallMemory: true}, play: burstOfLargePuts, busy: true},
-	{name: "regression-lists", members: 1, conditions: conditions{smallMemory: true}, play: burstOfLists, busy: true},
-	{name: "regression-stops", members: 3, conditions: conditions{slowSyncs: true}, play: stopsUnderLoad},
+	{name: "regression-burst", members: 1, conditions: conditions{smallMemory: true}, play: burstOfLargePuts, order: oneByOne},
+	{name: "regression-lists", members: 1, conditions: conditions{smallMemory: true}, play: burstOfLists, order: oneByOne},
+	{name: "regression-stops", members: 3, conditions: conditions{slowSyncs: true}, play: stopsUnderLoad, order: allAtOnce},
 	{name: "regression-closed-streams", members: 1, play: closedStreams},
 }
 

@@ -60,6 +60,8 @@ func TestServerIsLeftOutOnlyIfItCannotChangeTheVerdict(t *testing.T) {
 	failed := func(n int) *counts {
 		return &counts{values: map[string]int{failedCalls: n}, allowed: map[string]int{failedCalls: 2}}
 	}
+	forbidden := failed(3)
+	forbidden.forbid(failedCalls)
 	for name, tt := range map[string]struct {
 		round [3]*counts
 		plays [2]bool
@@ -68,6 +70,7 @@ func TestServerIsLeftOutOnlyIfItCannotChangeTheVerdict(t *testing.T) {
 		"within the allowance": {[3]*counts{today: failed(2)}, [2]bool{}},
 		"beyond the allowance": {[3]*counts{today: failed(3)}, [2]bool{etcd: true, release: true}},
 		"worse than etcd":      {[3]*counts{failed(0), failed(1), failed(3)}, [2]bool{etcd: true}},
+		"forbidden":            {[3]*counts{today: forbidden}, [2]bool{}},
 	} {
 		for other, want := range tt.plays {
 			if got := (results{tt.round}).mayBeWorse("leader-stop-fast", other); got != want {
