@@ -41,11 +41,12 @@ var differences = []difference{
 			"slow reads don't affect its mapped file.",
 	},
 	{
-		scenario: `^(revoked-role|auth-enable)-`,
+		scenario: `^auth-enable-`,
 		measure:  `^server: calls beyond the clients' requests$`,
 		than:     etcd,
-		reason: "muster ends a stream whose caller has lost a permission, and the client opens another. On etcd, the " +
-			"stream goes on without the permission. The ended watches and waits are still compared.",
+		reason: "muster ends the 15 watch streams that were opened without a login (permission.check in etcdapi). For " +
+			"each, the client logs in and opens another. etcd checks a permission only when it creates a watch, so its " +
+			"streams go on. The ended watches and waits are still compared.",
 	},
 	{
 		scenario: `^regression-closed-streams$`,
