@@ -12,7 +12,9 @@ const (
 	// window is the time over which the rates of an alert are taken.
 	window = 2 * time.Second
 	// pendingWindows is the number of consecutive windows in which an alert's condition must hold, like "for" in
-	// Prometheus. One window is too short, because a restarted member is slow until its cache is warm.
+	// Prometheus. In one window a member gets fewer than 100 calls of a method, so one slow call is its 99th percentile.
+	// With slow reads, a call that opens a new table takes 300 ms. A member writes new tables when it frees space, which
+	// it does after its start and then about every 30 seconds. That lasts about as long as a window, and so can touch two.
 	pendingWindows = 3
 )
 

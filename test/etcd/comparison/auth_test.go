@@ -134,8 +134,10 @@ func (r *trial) changeOtherUsers() {
 	for n := 0; !done.Load() && r.pause(50*time.Millisecond); n++ {
 		r.countRequest("admin", changes[n%len(changes)]())
 	}
-	// On all servers, a request that overlaps a change may be refused, and is then repeated after a new login.
+	// On all servers, a request that overlaps a change may be refused, and is then repeated after a new login. Chance
+	// decides how often that happens. Each of the sixty clients fails at most once; see [counts.allow].
 	r.allow("short-lived: failed requests", workers*each/10)
+	// A refusal costs two calls, and each client may be refused once more than on the other server.
 	r.allow(extraCalls, 2*workers*each)
 }
 

@@ -43,6 +43,11 @@ func (c *counts) reset() {
 
 // allow lets today's build exceed the better of the other servers by n, in each measure that begins with prefix.
 // It is for counts that depend on chance.
+//
+// Repeated rounds are not enough for such counts. Of two equal servers, one is worse in all of five rounds with a
+// probability of up to 1/252, and a run compares hundreds of counts. Suppose that a count is the number of failures among
+// some workers or streams, which fail independently and equally often on both servers. By the binomial distribution, the
+// probability is then below one in a million if n is 2 for six of them, or 6 for up to sixty.
 func (c *counts) allow(prefix string, n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

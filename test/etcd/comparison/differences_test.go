@@ -9,36 +9,40 @@ type difference struct {
 	reason            string
 }
 
-// differences lists the differences that are by design.
+// differences lists the differences that are by design. A reason names the code that causes the count.
 var differences = []difference{
 	{
 		scenario: `stop|restart`,
 		measure:  `^(python|node): (ended watches|reopened watch streams|failed renewals): etcdserver: server stopped$`,
 		than:     etcd,
-		reason: "A stopping member ends its streams at once, with this error. etcd waits for seconds, and then closes " +
-			"the connection. The code is Unavailable in both cases, and the totals of ended streams are compared.",
+		reason: "A stopping member ends its streams at once, with this error (Server.ending in etcdapi). etcd waits for " +
+			"its request timeout, and then closes the connection (stopServers in embed). The code is Unavailable in " +
+			"both cases, and the totals of ended streams are compared.",
 	},
 	{
 		scenario: `replacement-slow-syncs`,
 		measure:  `^(metrics: failed calls: (Put|Range|Txn)|server: calls beyond the clients' requests)$`,
 		than:     etcd,
-		reason: "A new member that is slow to catch up sends its clients to other members, and the clients repeat their " +
-			"calls there. On etcd, the calls wait. The failed requests of the clients are still compared.",
+		reason: "A new member that is still behind after two seconds sends its clients to other members (redirect.decide " +
+			"in server), and the clients repeat their calls there. It also refuses the ranges with which the test waits " +
+			"for it, one every 10 ms. On etcd, the calls wait. The failed requests of the clients are still compared.",
 	},
 	{
 		scenario: `(replacement|^joiner-.*)-slow-reads`,
 		measure:  `^(metrics: failed calls: \w+|server: calls beyond the clients' requests)$`,
 		than:     etcd,
-		reason:   "As with slow syncs, but the new member needs seconds, and so also rejects watches and lease renewals.",
+		reason: "As with slow syncs, but the new member needs about eight seconds, and so also rejects watches and lease " +
+			"renewals. First the leader and then the new member verify the snapshot (Engine.VerifyCheckpoint), each " +
+			"with about 75 reads of 50 ms, one after another.",
 	},
 	{
-		// That the cold cache is the cause was inferred, and not measured.
 		scenario: `^write-burst-slow-reads$`,
 		measure:  `^alerts after the recovery: etcdGRPCRequestsSlow$`,
 		than:     etcd,
-		reason: "Freeing the space of the burst's history rewrites the tables, and requests are slow until the new " +
-			"tables are cached. That ends within seconds of the last such compaction. etcd keeps the space, and the " +
-			"slow reads don't affect its mapped file.",
+		reason: "For about 20 seconds, the member flushes and merges to free the space of the burst's history " +
+			"(purger.reclaim in engine). The applier or a range opens each new table with up to six reads, one after " +
+			"another. That takes 300 ms, and the alert's limit is 150 ms. These blocks are read for the first time, so a " +
+			"larger cache would not help. etcd keeps the space, and the slow reads don't affect its mapped file.",
 	},
 	{
 		scenario: `^auth-enable-`,
@@ -52,8 +56,9 @@ var differences = []difference{
 		scenario: `^regression-closed-streams$`,
 		measure:  `^server: calls beyond the clients' requests$`,
 		than:     etcd,
-		reason: "The election service reads and writes through an in-process client. muster counts that client's calls " +
-			"in its gRPC metrics, and etcd doesn't. The failed calls among them are still compared.",
+		reason: "The election service is a client of its own member, and makes 40 calls here: a transaction, two ranges " +
+			"and a watch for each election. They pass muster's interceptors, which count them (Server.newLocks). etcd's " +
+			"v3client bypasses gRPC. The failed calls among them are still compared.",
 	},
 }
 

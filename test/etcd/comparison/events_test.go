@@ -219,9 +219,9 @@ func (r *trial) after(m *testproc.Member) *testproc.Member {
 // strike prepares for an event that takes a member away.
 //
 // Chance decides which streams and requests are at that member. On average they are those of a third of the workers,
-// and that is the allowance. It includes quiet watches, which can't resume at a compacted revision: those of
-// kube-apiserver's caches, and a worker's waits for a lock and an election. There is none for the end of a busy watch,
-// or for lost leases and locks.
+// and that is the allowance; [counts.allow] says why it is enough. It includes quiet watches, which can't resume at a
+// compacted revision: those of kube-apiserver's caches, and a worker's two waits, which share a stream. There is none
+// for the end of a busy watch, or for lost leases and locks.
 func (r *trial) strike() {
 	r.scrape()
 	r.beginEvent()
@@ -232,8 +232,10 @@ func (r *trial) strike() {
 		r.allow(c.name+": "+activityKinds["wait"].measure, 2*workers/3)
 	}
 	r.allow(restartedCaches, watchCaches/3)
+	// Each of the 24 workers has at most one request in flight, which fails if it needs the lost member.
 	r.allow(failedCalls, workers)
 	r.allow(failedProposals, workers)
+	// The caches and the workers have about 100 streams. A third of them are reopened, and some need a second attempt.
 	r.allow(extraCalls, 10*workers)
 }
 

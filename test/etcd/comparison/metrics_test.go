@@ -149,6 +149,7 @@ func (r *trial) countMetrics() {
 	defer r.activities.mu.Unlock()
 	r.add(extraCalls, calls-r.activities.requests)
 	r.atLeastZero(extraCalls) // some requests never arrive
-	// The members and the clients are not read at the same instant.
+	// The members and the clients are not read at the same instant. So the counts differ by the requests in flight, about
+	// one for each worker, and by those sent during a scrape. The allowance covers a scrape that takes 5 % of the trial.
 	r.allow(extraCalls, 20+r.activities.requests/20)
 }

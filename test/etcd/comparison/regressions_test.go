@@ -59,8 +59,9 @@ func watchesOutliveTheLeader(r *trial) {
 		cancel()
 		r.restart(leader)
 	}
-	r.allow(extraCalls, 3*len(clients)) // chance decides how many streams the leader had
-	// Chance also decides whether two or three members have led, and so have lost their quiet clients.
+	// Chance decides how many streams the leader had. At most, each client reopens its stream after each crash.
+	r.allow(extraCalls, 3*len(clients))
+	// Chance also decides whether two or three members have led. So one more quiet client may have lost its member.
 	r.allow("quiet: ended watches", quietWatches)
 	r.allow("quiet: ended waits", quietWaits)
 }
@@ -95,7 +96,9 @@ func uncachedRanges(r *trial) {
 	if reads := r.disk.Reset().Count; r.cluster.Kind.Name == system.Muster.Name && reads < 2*clients {
 		r.t.Errorf("only %d reads were delayed, so the ranges came from memory", reads)
 	}
-	r.allow("go: failed requests", clients) // a tenth, for a busy machine
+	// On a busy machine, the last range of each client may miss the deadline. The fault makes five times as many fail.
+	r.allow("go: failed requests", clients)
+	// Each client has at most one call in flight at the deadline, and sends none afterwards.
 	r.allow(failedCalls, clients)
 }
 
