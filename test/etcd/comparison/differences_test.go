@@ -25,7 +25,8 @@ var differences = []difference{
 		than:     etcd,
 		reason: "A new member that is still behind after two seconds sends its clients to other members (redirect.decide " +
 			"in server), and the clients repeat their calls there. It also refuses the ranges with which the test waits " +
-			"for it, one every 10 ms. On etcd, the calls wait. The failed requests of the clients are still compared.",
+			"for it, one every 10 ms. With slow syncs it needs about 1.5 seconds, and more than two on a busy machine. " +
+			"On etcd, the calls wait. The failed requests of the clients are still compared.",
 	},
 	{
 		scenario: `(replacement|^joiner-.*)-slow-reads`,
