@@ -66,22 +66,23 @@ var allConditions = []struct {
 // allEvents lists what happens to a cluster of three. Each event ends with all members serving.
 var allEvents = []struct {
 	name   string
+	order  order
 	happen func(*trial)
 }{
-	{"leader-crash", func(r *trial) { r.crash(r.leader()) }},
-	{"leader-stop", func(r *trial) { r.stop(r.leader()) }},
-	{"leader-pause", func(r *trial) { r.freeze(r.leader()) }},
-	{"leader-replacement", func(r *trial) { r.replace(r.leader()) }},
-	{"follower-crash", func(r *trial) { r.crash(r.after(r.leader())) }},
-	{"follower-stop", func(r *trial) { r.stop(r.after(r.leader())) }},
-	{"follower-pause", func(r *trial) { r.freeze(r.after(r.leader())) }},
-	{"follower-replacement", func(r *trial) { r.replace(r.after(r.leader())) }},
-	{"rolling-restart", (*trial).rollingRestart},
-	{"joiner-unreachable", func(r *trial) { r.replaceAfterMistake(r.startUnreachable) }},
-	{"joiner-stale-seeds", func(r *trial) { r.replaceAfterMistake(r.startWithStaleSeeds) }},
-	{"bulk-delete", (*trial).bulkDelete},
-	{"bulk-revoke", (*trial).bulkRevoke},
-	{"write-burst", (*trial).writeBurst},
+	{"leader-crash", allAtOnce, func(r *trial) { r.crash(r.leader()) }},
+	{"leader-stop", allAtOnce, func(r *trial) { r.stop(r.leader()) }},
+	{"leader-pause", allAtOnce, func(r *trial) { r.freeze(r.leader()) }},
+	{"leader-replacement", allAtOnce, func(r *trial) { r.replace(r.leader()) }},
+	{"follower-crash", allAtOnce, func(r *trial) { r.crash(r.after(r.leader())) }},
+	{"follower-stop", allAtOnce, func(r *trial) { r.stop(r.after(r.leader())) }},
+	{"follower-pause", todayFirst, func(r *trial) { r.freeze(r.after(r.leader())) }},
+	{"follower-replacement", allAtOnce, func(r *trial) { r.replace(r.after(r.leader())) }},
+	{"rolling-restart", allAtOnce, (*trial).rollingRestart},
+	{"joiner-unreachable", allAtOnce, func(r *trial) { r.replaceAfterMistake(r.startUnreachable) }},
+	{"joiner-stale-seeds", allAtOnce, func(r *trial) { r.replaceAfterMistake(r.startWithStaleSeeds) }},
+	{"bulk-delete", todayFirst, (*trial).bulkDelete},
+	{"bulk-revoke", todayFirst, (*trial).bulkRevoke},
+	{"write-burst", todayFirst, (*trial).writeBurst},
 }
 
 // allLogins lists the ways in which clients identify themselves during the events of authEvents. python-etcd3
@@ -124,17 +125,17 @@ var quickScenarios = map[string][]string{
 // scenarios returns the regressions, each event under each of the conditions, and each change of users with each login.
 func scenarios() []scenario {
 	all := slices.Clone(regressions)
-	add := func(name string, c conditions, happen func(*trial), clients ...string) {
+	add := func(name string, o order, c conditions, happen func(*trial), clients ...string) {
 		few, quick := quickScenarios[name]
 		if !depth.Full() {
 			clients = few
 		}
 		play := func(r *trial) { r.playEvent(happen, clients) }
-		all = append(all, scenario{name: name, members: 3, conditions: c, play: play, deep: !quick})
+		all = append(all, scenario{name: name, members: 3, conditions: c, play: play, deep: !quick, order: o})
 	}
 	for _, c := range allConditions {
 		for _, e := range allEvents {
-			add(e.name+"-"+c.name, c.conditions, e.happen, kubernetes, goClient, python, node)
+			add(e.name+"-"+c.name, e.order, c.conditions, e.happen, kubernetes, goClient, python, node)
 		}
 	}
 	for _, l := range allLogins {
@@ -143,7 +144,7 @@ func scenarios() []scenario {
 			if e.authDisabled {
 				clients = []string{goClient} // npm's etcd3 doesn't start with a password until authentication is enabled
 			}
-			add(e.name+"-"+l.name, conditions{login: l.login, authDisabled: e.authDisabled}, e.happen, clients...)
+			add(e.name+"-"+l.name, todayFirst, conditions{login: l.login, authDisabled: e.authDisabled}, e.happen, clients...)
 		}
 	}
 	return all
@@ -218,9 +219,9 @@ func (r *trial) after(m *testproc.Member) *testproc.Member {
 // strike prepares for an event that takes a member away.
 //
 // Chance decides which streams and requests are at that member. On average they are those of a third of the workers,
-// and that is the allowance. It includes quiet watches, which can't resume at a compacted revision: those of
-// kube-apiserver's caches, and a worker's waits for a lock and an election. There is none for the end of a busy watch,
-// or for lost leases and locks.
+// and that is the allowance; [counts.allow] says why it is enough. It includes quiet watches, which can't resume at a
+// compacted revision: those of kube-apiserver's caches, and a worker's two waits, which share a stream. There is none
+// for the end of a busy watch, or for lost leases and locks.
 func (r *trial) strike() {
 	r.scrape()
 	r.beginEvent()
@@ -231,8 +232,10 @@ func (r *trial) strike() {
 		r.allow(c.name+": "+activityKinds["wait"].measure, 2*workers/3)
 	}
 	r.allow(restartedCaches, watchCaches/3)
+	// Each of the 24 workers has at most one request in flight, which fails if it needs the lost member.
 	r.allow(failedCalls, workers)
 	r.allow(failedProposals, workers)
+	// The caches and the workers have about 100 streams. A third of them are reopened, and some need a second attempt.
 	r.allow(extraCalls, 10*workers)
 }
 
