@@ -40,7 +40,7 @@ func Retire(dir, name string, forRestore bool) (moved bool, err error) {
 }
 
 // MarkIncomplete keeps new nodes from starting in dir until a restore has succeeded; see [datadir.MarkIncomplete].
-func MarkIncomplete(dir string, besideNode bool) (undo func(), err error) {
-	undo, err = datadir.MarkIncomplete(fsys.OS, dir, besideNode)
+func MarkIncomplete(dir string, evenWithNode bool) (undo func(), err error) {
+	undo, err = datadir.MarkIncomplete(fsys.OS, dir, evenWithNode)
 	return undo, Classify(err)
 }

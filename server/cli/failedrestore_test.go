@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -43,5 +44,23 @@ func TestNoMemberStartsAfterAFailedRestore(t *testing.T) {
 		if _, err := os.Stat(filepath.Join(dir, "assembling")); err == nil {
 			t.Errorf("%q has marked the directory of a member", failing)
 		}
+	}
+}
+
+// The operator may put the snapshot into the data directory, under a name that a node uses too.
+func TestRepeatedRestoreDeletesNoOtherFiles(t *testing.T) {
+	dir := t.TempDir()
+	source := filepath.Join(dir, "snapshot", "saved.db")
+	restore := []string{"restore", source, "--name", "n1", "--data-dir", dir}
+	if code, _, _ := runMuster(nil, restore...); code == cmdline.ExitOK {
+		t.Fatal("a missing file was restored")
+	}
+	content, err := os.ReadFile(releasedFiles + "cfc75f0/store.snapshot")
+	if err = errors.Join(err, os.Mkdir(filepath.Dir(source), 0o700), os.WriteFile(source, content, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	_, _, stderr := runMuster(nil, restore...)
+	if _, err := os.Stat(source); err != nil || !strings.Contains(stderr, `"snapshot"`) {
+		t.Errorf("the source has the error %v after a restore that printed %q", err, stderr)
 	}
 }

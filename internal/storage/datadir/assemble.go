@@ -41,9 +41,9 @@ func Assemble(path string, opt Options, fill func(*Dir) error) error {
 // directory if necessary. A restore calls it before it reads its source, so that a failure doesn't look like an empty
 // directory. undo tries to remove what this call has created.
 //
-// A directory with an [Obstacle] is left alone, unless besideNode is set and it has a node with its identity file. That
-// node can still start, which removes the mark.
-func MarkIncomplete(fs fsys.FS, path string, besideNode bool) (undo func(), err error) {
+// A directory with a node's files is not marked, unless evenWithNode is set and the node has its identity file. That node
+// can still start, and then removes the mark.
+func MarkIncomplete(fs fsys.FS, path string, evenWithNode bool) (undo func(), err error) {
 	undo = func() {}
 	defer fsys.OwnerOf(fs, path).Keep(path)()
 	_, statErr := fs.Stat(path)
@@ -52,7 +52,7 @@ func MarkIncomplete(fs fsys.FS, path string, besideNode bool) (undo func(), err 
 	}
 	mark := filepath.Join(path, assemblyDir)
 	name, err := Obstacle(fs, path)
-	if err != nil || name != "" && (name != identityFile || !besideNode) || isStaging(fs, mark) {
+	if err != nil || name != "" && (name != identityFile || !evenWithNode) || isStaging(fs, mark) {
 		return undo, err
 	}
 	undo = func() {
@@ -144,7 +144,10 @@ func Obstacle(fs fsys.FS, path string) (string, error) {
 	}
 	var leftovers []string
 	if isStaging(fs, filepath.Join(path, assemblyDir)) {
-		leftovers = append([]string{assemblyDir}, ownFiles...)
+		leftovers = []string{assemblyDir}
+	}
+	if mayHaveMoved(fs, path) {
+		leftovers = append(leftovers, ownFiles...)
 	}
 	for _, name := range slices.Concat([]string{identityFile, assemblyDir, retiringDir}, ownFiles) {
 		if slices.Contains(names, name) && !slices.Contains(leftovers, name) {
@@ -154,19 +157,37 @@ func Obstacle(fs fsys.FS, path string) (string, error) {
 	return "", nil
 }
 
+// mayHaveMoved reports whether an unfinished Assemble may have moved files from its staging subdirectory to path. Otherwise
+// the files beside that subdirectory are not its own, and may be the only copy of some data.
+func mayHaveMoved(fs fsys.FS, path string) bool {
+	within := filepath.Join(path, assemblyDir)
+	_, err := fs.Stat(filepath.Join(within, identityFile)) // it is written first, and moved last
+	return err == nil && isStaging(fs, within)
+}
+
 // removeAssembled removes the files of an unfinished Assemble. It keeps the empty staging subdirectory, which marks the
 // data directory as incomplete.
 func removeAssembled(fs fsys.FS, path string) error {
+	// Remove the moved files first and durably, because only the staged identity file shows that they are leftovers.
+	if mayHaveMoved(fs, path) {
+		if err := removeAll(fs, path, ownFiles); err != nil {
+			return err
+		}
+	}
 	within := filepath.Join(path, assemblyDir)
 	staged, err := fs.List(within)
-	for _, name := range staged {
-		err = cmp.Or(err, fs.RemoveAll(filepath.Join(within, name)))
-	}
-	for _, name := range ownFiles {
-		err = cmp.Or(err, fs.RemoveAll(filepath.Join(path, name)))
-	}
 	if err != nil {
 		return fmt.Errorf("clear data directory: %w", err)
 	}
-	return fsys.SyncDir(fs, path)
+	return removeAll(fs, within, staged)
+}
+
+// removeAll durably removes the named files and subdirectories from dir.
+func removeAll(fs fsys.FS, dir string, names []string) error {
+	for _, name := range names {
+		if err := fs.RemoveAll(filepath.Join(dir, name)); err != nil {
+			return fmt.Errorf("clear data directory: %w", err)
+		}
+	}
+	return fsys.SyncDir(fs, dir)
 }

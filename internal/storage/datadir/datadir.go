@@ -180,8 +180,7 @@ func (d *Dir) load(opt Options) error {
 	if err != nil {
 		return err
 	}
-	// Remove a mark of [MarkIncomplete]. If this node lost its identity file later, the mark would make its other files
-	// look like those of an unfinished restore.
+	// Remove a mark of [MarkIncomplete]. If this node lost its identity file later, the mark would prevent its repair.
 	if mark := filepath.Join(d.path, assemblyDir); !opt.Offline && isStaging(d.fs, mark) {
 		_ = d.fs.RemoveAll(mark) // the next start tries again
 	}

@@ -63,8 +63,8 @@ func hasIdentity(fs fsys.FS, path string) (bool, error) {
 	case slices.Contains(names, identityFile):
 		return true, nil
 	case isStaging(fs, filepath.Join(path, assemblyDir)):
-		return false, fmt.Errorf("%s is %w: a restore or an import into it has not finished; repeat the restore "+
-			"(if it has moved its source to a subdirectory, from there), or move all files out of the directory to start without data",
+		return false, fmt.Errorf("%s is %w: a restore or an import into it has not finished; repeat the restore, "+
+			"from the subdirectory replaced-* if it has moved its source there; to start without data, empty the directory",
 			path, ErrAssembling)
 	}
 	// Refuse a directory that has node files but no identity file: a new ID would inherit the old state, log and vote.

@@ -14,8 +14,8 @@ import (
 
 // Retire durably moves a node's files from the data directory at path into a new subdirectory with the given name. It
 // reports whether there was a node to move, and returns [ErrInUse] if the node is running. An interrupted call can be
-// retried; until then, no node can start in the directory. With forRestore, none can start afterwards either, as after
-// [MarkIncomplete].
+// retried; until then, no node can start in the directory. If forRestore is set, the directory then stays marked as
+// incomplete; see [MarkIncomplete].
 func Retire(fs fsys.FS, path, name string, forRestore bool) (moved bool, err error) {
 	if !isStaging(fs, filepath.Join(path, retiringDir)) {
 		if _, hasNode, err := LastStart(fs, path); !hasNode {
@@ -74,7 +74,7 @@ func LastStart(fs fsys.FS, path string) (t time.Time, hasNode bool, err error) {
 	// state file and the snapshot directory together, because an unrelated directory could contain either name.
 	state, stateErr := fs.Stat(filepath.Join(path, stateFile))
 	_, snapshotErr := fs.Stat(filepath.Join(path, snapshotDir))
-	if stateErr != nil || snapshotErr != nil || isStaging(fs, filepath.Join(path, assemblyDir)) {
+	if stateErr != nil || snapshotErr != nil || mayHaveMoved(fs, path) {
 		return t, false, nil
 	}
 	return state.ModTime(), true, nil
