@@ -68,7 +68,7 @@ func Restore(file, dir string, opt RestoreOptions) (muster.Restoration, error) {
 		options.BumpRevision, options.MarkCompacted = &opt.BumpRevision, &opt.MarkCompacted
 	}
 	if dir != "" { // otherwise the restore returns ErrConfig
-		takeover.BeginRestore(dir)
+		takeover.MarkUnlessHasData(dir)
 	}
 	if isEtcd {
 		if takeover.HasServed(dir) {

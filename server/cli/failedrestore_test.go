@@ -26,6 +26,7 @@ func TestNoMemberStartsAfterAFailedRestore(t *testing.T) {
 		"--listen-peer-urls http://%s", addrs[0], addrs[1])
 	for _, failing := range []string{
 		"restore " + truncated, "snapshot restore " + truncated, "restore " + filepath.Join(empty, "missing"), "restore --from " + empty,
+		"restore --bump-revision=-1 " + good,
 	} {
 		dir := filepath.Join(t.TempDir(), "data")
 		expect := func(line string, ok bool, text string) {

@@ -72,7 +72,7 @@ to remove DIR/member: the command then moves muster's files to a subdirectory.
 
 The disk needs as much free space as the plain snapshot has, and as much again for a
 temporary copy unless FILE is the plain snapshot; TMPDIR names another place for that
-copy. If the command fails or is interrupted, repeat it: no new member starts in DIR until then.
+copy. If the restore fails or is interrupted, repeat it: no new member starts in DIR until then.
 
 ` + cmdline.WhichCommand,
 	}
@@ -159,17 +159,14 @@ func addRestore(p *cmdline.Process, cmd *cobra.Command, likeEtcdutl bool, locate
 			return cmdline.Args(1, 1)(cmd, args)
 		}
 	}
-	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		// A mistake must not block a directory that the command line doesn't name. Scripts for etcdutl may try a restore
+		// before each start, so for them only a file that exists marks the directory; see fromSnapshot.
+		if c.dir != "" && !c.likeEtcdutl {
+			takeover.MarkUnlessHasData(c.dir)
+		}
 		if err := c.parse(); err != nil {
 			return err
-		}
-		if c.locate == nil { // see fromSnapshot
-			undo := takeover.BeginRestore(c.dir)
-			defer func() {
-				if cmdline.ExitCodeOf(err) == cmdline.ExitUsage && !flags.Changed("data-dir") {
-					undo() // a wrong command line must not block a directory that it doesn't name
-				}
-			}()
 		}
 		defer p.ShowElapsed("restoring")()
 		if len(args) == 0 {
@@ -262,8 +259,7 @@ func (c *restoreCall) fromPath(ctx context.Context, path string) error {
 func (c *restoreCall) fromSnapshot(ctx context.Context, path string) (r restore.Result, err error) {
 	c.read.Library, c.read.TempDir = true, fsys.TempDirFor(fsys.OS, c.dir)
 	err = readSnapshotFile(ctx, c.proc, path, func(ctx context.Context, in io.Reader) error {
-		// Under the name etcdutl, begin only now that the file exists. Scripts for etcd may try a restore before each start.
-		undo := takeover.BeginRestore(c.dir)
+		undo := takeover.MarkUnlessHasData(c.dir)
 		file, err := snapshot.Open(ctx, in, c.read)
 		if err != nil {
 			return err

@@ -41,6 +41,7 @@ func (c *restoreCall) fromBackups(ctx context.Context) error {
 		if err := b.Open(ctx, nil); err != nil {
 			return err
 		}
+		takeover.MarkUnlessHasData(c.dir)
 		if err := b.ListAll(ctx); err != nil { // a restore must not depend on the catalog
 			return err
 		}

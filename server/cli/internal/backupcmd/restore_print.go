@@ -64,8 +64,8 @@ func printRestore(w io.Writer, r *restore.Result, seeds, command string) {
 	}
 	fmt.Fprint(w, `
 No TLS settings are restored. If the old cluster had a cluster token, add --token-file FILE
-on every node, or the data is served in plain text. Its clients then need new certificates.
-Without a token, nodes outside loopback that are not among the seeds need `+"`muster approve`"+`.
+on every node. Its clients then need new certificates. Outside loopback, the nodes need
+a cluster token, other credentials, or --allow-unauthenticated.
 `)
 }
 

@@ -115,14 +115,15 @@ func importDir(
 	return out, r.confirm(dir, now)
 }
 
-// BeginRestore keeps a member from starting without data in dir if the restore or import that follows fails; see
+// MarkUnlessHasData keeps a member from starting without data in dir if the restore or import that follows fails; see
 // [recovery.MarkIncomplete]. It leaves a directory alone whose next start has data, from muster or from etcd.
-func BeginRestore(dir string) (undo func()) {
+func MarkUnlessHasData(dir string) (undo func()) {
 	r, now, _ := load(dir) // the restore reports the error
 	if now.hasEtcdFiles() || isStaged(dir) {
 		return func() {}
 	}
-	// The next start would move a node away whose subdirectory "member" was removed. The restore reports an error too.
+	// If "member" was removed, the next start discards the node, so mark the directory despite the node. Ignore the error:
+	// the restore fails with it too.
 	undo, _ = recovery.MarkIncomplete(dir, r.wasRemoved(dir))
 	return undo
 }
