@@ -18,6 +18,9 @@
 // Node.ReadIndex first for a linearizable read. To watch keys, call [Store.NewWatches].
 //
 // To back up and restore the store, call Node.Backup and muster.RestoreFrom. The restored cluster raises its revision
-// above those of the old one, and marks its history as compacted. To exchange the store with etcd or muster's server,
-// call [Store.Export], or call [Import] and [PrepareFounding] from the callback muster.RestoreOptions.Import.
+// above those of the old one, and marks its history as compacted. If your state machine wraps the store, propose the
+// command of [EncodeBump] yourself after a restore or a recovery.
+//
+// To exchange the store with etcd or muster's server, call [Store.Export], or call
+// [Import] and [PrepareFounding] from the callback muster.RestoreOptions.Import.
 package kv

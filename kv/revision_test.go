@@ -2,6 +2,7 @@ package kv_test
 
 import (
 	"errors"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/mustertest"
@@ -65,13 +67,88 @@ func TestEachRestoreBeginsAboveEarlierRevisions(t *testing.T) {
 			c.Restart()
 			c.Ready(t.Context())
 			seen = put(t, c)
-			c.Agree(t.Context())
 			for name, store := range stores {
+				if _, err := c.Member(name).ReadIndex(t.Context()); err != nil {
+					t.Fatal(err)
+				}
 				if current, compacted := store.Revision(); current != first+1 || compacted != first-1 {
 					t.Errorf("%+v: %s is at revision %d, compacted at %d; the first write had %d", x, name, current, compacted, first)
 				}
 			}
 			c.Crash()
+		}
+	})
+}
+
+// saveStore returns a snapshot file of a store that has had one write.
+func saveStore(t *testing.T) string {
+	file := filepath.Join(t.TempDir(), "snapshot")
+	old, _ := newCluster(t, 1)
+	old.Start()
+	put(t, old)
+	old.SaveSnapshot(t.Context(), file)
+	old.Crash()
+	return file
+}
+
+// Raft can't tell two entries apart that have the same index and term.
+func TestFoundersJumpAlikeAfterAnInterruptedStartAlone(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		c, stores := newCluster(t, 3)
+		c.RestoreSnapshot(saveStore(t))
+		obstacle := filepath.Join(c.Dir("n1"), "state.tmp", "obstacle")
+		if err := os.MkdirAll(obstacle, 0o700); err != nil {
+			t.Fatal(err)
+		}
+		alone := muster.Config{Name: "n1", DataDir: c.Dir("n1"), Single: true, PeerListen: "n1:2380", Network: transport.NewMemory().Node("n1")}
+		if node, err := muster.Start(t.Context(), alone, kv.New(kv.Options{CacheBytes: 1 << 20})); err == nil {
+			t.Fatal("the node has started although it can't write its state", node.Close())
+		}
+		if err := os.RemoveAll(filepath.Dir(obstacle)); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		c.Start()
+		c.Ready(t.Context())
+		want := put(t, c)
+		for name, store := range stores {
+			_, err := c.Member(name).ReadIndex(t.Context())
+			if got, _ := store.Revision(); err != nil || got != want {
+				t.Errorf("%s is at revision %d, want %d; %v", name, got, want, err)
+			}
+		}
+	})
+}
+
+// ownCommands is a state machine that embeds a store, but knows none of its commands.
+type ownCommands struct{ *kv.Store }
+
+func (m ownCommands) Apply(through uint64, entries []statemachine.Entry) ([]statemachine.Result, error) {
+	if len(entries) > 0 {
+		return nil, errors.New("unknown command")
+	}
+	return m.Store.Apply(through, nil)
+}
+
+func TestWrapperOfAStoreGetsNoForeignCommand(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		c := mustertest.New(t, mustertest.Options{Founders: 1, Machine: func(string) statemachine.Machine {
+			return ownCommands{kv.New(kv.Options{CacheBytes: 1 << 20})}
+		}})
+		c.RestoreSnapshot(saveStore(t))
+		c.Start()
+		if _, err := c.Leader(t.Context()).ReadIndex(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestRestoredStoreIsNotReformedWithoutABump(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		c, _ := newCluster(t, 1)
+		c.RestoreSnapshot(saveStore(t))
+		if _, err := muster.ForceNew(c.Dir("n1"), muster.ForceNewOptions{}); !errors.Is(err, muster.ErrConfig) {
+			t.Errorf("ForceNew returns %v", err)
 		}
 	})
 }

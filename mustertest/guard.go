@@ -16,7 +16,6 @@ type guard struct {
 	statemachine.Checker
 	statemachine.Timekeeper
 	statemachine.Verifier
-	storehooks.Jumper
 	storehooks.Preparer
 	storehooks.Previewer
 	storehooks.Sized
@@ -39,7 +38,6 @@ func newGuard(m statemachine.Machine) (*guard, statemachine.Machine) {
 		Checker:    orNoEffect[statemachine.Checker](m),
 		Timekeeper: orNoEffect[statemachine.Timekeeper](m),
 		Verifier:   orNoEffect[statemachine.Verifier](m),
-		Jumper:     orNoEffect[storehooks.Jumper](m),
 		Preparer:   orNoEffect[storehooks.Preparer](m),
 		Previewer:  orNoEffect[storehooks.Previewer](m),
 		Sized:      orNoEffect[storehooks.Sized](m),
@@ -160,7 +158,6 @@ func (noEffect) ReplicatedTime() time.Time                                      
 func (noEffect) Verify(func(int) error) error                                     { return nil }
 func (noEffect) VerifyCheckpoint(string, uint64, []string, func(int) error) error { return nil }
 func (noEffect) Damaged() <-chan error                                            { return nil }
-func (noEffect) JumpCommand(time.Time) []byte                                     { return nil }
 func (noEffect) Prepare() error                                                   { return nil }
 func (noEffect) Preview(uint64, []statemachine.Entry)                             {}
 func (noEffect) PreviewGap(first, last uint64)                                    {}

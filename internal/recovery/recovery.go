@@ -284,7 +284,7 @@ func (p *stopped) unfit(r *cluster.Inspection) string {
 // mayReuseRevisions reports whether the member has a kv.Store, and may lack acknowledged writes.
 func (p *stopped) mayReuseRevisions(r *cluster.Inspection) bool {
 	program := filekind.ProgramOf(p.dir.FS(), p.dir.Path())
-	hasAll := len(r.Members) == 1 && !r.Joint && r.MissedGenerations == 0 && !r.LogInDoubt && !r.NeedsOutdated()
+	hasAll := len(r.Members) == 1 && !r.Joint && !r.Restored && r.MissedGenerations == 0 && !r.LogInDoubt && !r.NeedsOutdated()
 	return !hasAll && (program == filekind.StoreProgram || program == filekind.ServerProgram)
 }
 

@@ -26,6 +26,7 @@ import (
 	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/wording"
@@ -285,6 +286,7 @@ func (s *starting) nodeConfig() node.Config {
 func (s *starting) setDisk(nc *node.Config) {
 	id := s.disk.Identity
 	nc.Disk, nc.Epoch, nc.Boots = s.disk.Disk, id.Epoch, id.Boots
+	nc.Disk.PlainStore = s.disk.Program() == filekind.StoreProgram
 	nc.Self.Incarnation, nc.Self.NodeID = id.Incarnation, id.Incarnation.NodeID()
 }
 

@@ -82,7 +82,7 @@ type Waiter interface {
 
 // Jumper is implemented by machines whose clients rely on revisions that are never used twice.
 type Jumper interface {
-	// JumpCommand returns a command that raises the revision above all that a lost cluster may have reached from the
-	// current state by the given time, or nil. The result depends only on the state and the time.
+	// JumpCommand returns a command that raises the revision above any that the old cluster can have reached by now.
+	// The result depends only on the state and the time.
 	JumpCommand(now time.Time) []byte
 }

@@ -186,7 +186,8 @@ func (m *Member) recordFounders() error {
 	// Set the new term only in the hard state. The snapshot's term must be equal on all founders, whichever release
 	// they run.
 	hs := hardState(m.state.foundingTerm(g.Term, m.cfg.Started), snap.Index)
-	// All founders must derive the same jump from the time, so several take the time from their genesis record.
+	// All founders must write the same entry, so they take the time from the genesis record. A sole founder's record may
+	// have no term.
 	micros := g.Term
 	if len(g.Founders) == 1 {
 		micros = hs.GetTerm()
@@ -195,19 +196,16 @@ func (m *Member) recordFounders() error {
 }
 
 // jumpEntry returns the log entry that raises the revision of a store that was restored from a file of Node.Backup, or
-// nil. Only such a restore records the backup's term. It has no state machine, so it can't prepare the store as others do.
+// nil. Only such a restore records the backup's term. It never opens the store, so it can't call PrepareFounding.
 //
-// Every founder writes the same entry, so the first leader commits it before any other command.
+// Every founder writes the same entry, so the first leader commits it before any other command. The entry replaces that
+// of an interrupted earlier attempt, which may have had other founders, and so another time.
 func (m *Member) jumpEntry(snap *snapshot.Snapshot, now time.Time) []*raftpb.Entry {
 	store, ok := m.disk.Machine.(storehooks.Jumper)
-	if !ok || m.state.Restored.Term == 0 || m.disk.Log.LastIndex() > snap.Index {
+	if !ok || !m.disk.PlainStore || m.state.Restored.Term == 0 {
 		return nil
 	}
-	command := store.JumpCommand(now)
-	if command == nil {
-		return nil
-	}
-	data := wire.AppendGroup([]byte{byte(wire.EntryCommands)}, wire.RequestID{}, [][]byte{command})
+	data := wire.AppendGroup([]byte{byte(wire.EntryCommands)}, wire.RequestID{}, [][]byte{store.JumpCommand(now)})
 	return []*raftpb.Entry{{Index: new(snap.Index + 1), Term: new(snap.Term), Data: data}}
 }
 

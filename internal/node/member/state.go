@@ -28,6 +28,9 @@ type Disk struct {
 	Opened    uint64 // result of Machine.Open
 	Stale     bool   // the machine holds the state of an earlier identity, although Opened is 0
 	TornLog   bool   // see [raftlog.Log.Torn]; missing entries then mean damage, not an old copy of the disk
+
+	// PlainStore says that Machine is a kv.Store itself. A program's wrapper may not know the store's commands.
+	PlainStore bool
 }
 
 // StateStore persists two documents: the node's State, and the last known process start of each peer. The two may be
