@@ -154,8 +154,8 @@ func describeHash(m statemachine.Machine) (string, error) {
 	return fmt.Sprintf("hash %016x", sum), err
 }
 
-// describeSaves describes each member's in-memory state by a digest of its Save output. It returns nil if the states
-// are equal, and errIncomparable if equal states may be saved as different bytes.
+// describeSaves describes each member's in-memory state by a digest of its Save output. It may return nil if the
+// states are equal. It returns errIncomparable if equal states may be saved as different bytes.
 func (c *Cluster) describeSaves(members []*Member) ([]string, error) {
 	seeded := containsType(memoryType(members[0].Machine), isSeed)
 	ordered := !seeded // Save writes the same bytes in the same order each time
@@ -177,12 +177,13 @@ func (c *Cluster) describeSaves(members []*Member) ([]string, error) {
 			firstExact, firstCounts = exact, counts
 		}
 		ordered = ordered && slices.Equal(firstExact, exact)
-		if allEqual(exact) || !ordered && allEqual(counts) {
-			return nil, nil
-		}
-		// With compression or checksums, another order of a map gives other bytes.
-		if !slices.Equal(firstCounts, counts) || seeded && !text {
+		// With compression or checksums, another order of a map gives other bytes. Such output may be equal by chance, so
+		// only text ends the sampling early. Otherwise a test would pass or fail at random.
+		if !slices.Equal(firstCounts, counts) || seeded && !text && !allEqual(counts) {
 			return nil, errIncomparable
+		}
+		if text && (allEqual(exact) || !ordered && allEqual(counts)) {
+			return nil, nil
 		}
 	}
 	if ordered {

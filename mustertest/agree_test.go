@@ -82,7 +82,7 @@ func TestAgreeComparesStates(t *testing.T) {
 		}}, "n1 and n2 and n3 differ"},
 		{"equal hashes", Options{Machine: func(string) statemachine.Machine { return newHashing("")() }}, ""},
 		{"equal in map order", Options{Machine: equal("gob")}, ""},
-		{"compressed", Options{Machine: odd("gzip")}, "can't be compared"},
+		{"equal, but compressed", Options{Machine: equal("gzip")}, "can't be compared"},
 		{"no Save", Options{Machine: func(string) statemachine.Machine { return struct{ statemachine.Machine }{new(Journal)} }},
 			"can't be compared"},
 		{"equal in a sync.Map", Options{Machine: func(string) statemachine.Machine { return statemachine.InMemory(new(set)) }}, ""},
