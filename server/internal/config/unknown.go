@@ -19,7 +19,10 @@ var otherVariables = []string{"check", "container", "help", "help-all"}
 var linkVariable = regexp.MustCompile(`^\w+_(PORT(_\d+_\w+)?=|SERVICE_(HOST|PORT\w*)=|ENV_|NAME=/)`)
 
 // safeguardGroups are the first words of the settings that protect the data.
-var safeguardGroups = []string{"audit-", "auth-", "backup-", "peer-tls-", "tls-"}
+var safeguardGroups = []string{"audit-", "auth-", "backup-", "cluster-token-", "peer-tls-", "tls-", "token-"}
+
+// shortName is the length up to which a name may resemble a setting by chance, as "ports" resembles "cors".
+const shortName = 5
 
 // checkVariables returns an error for each unknown variable that seems to be meant as a setting, because ignoring it may
 // leave a safeguard off. It only warns of the others, such as the MUSTER_VERSION of a user's script. No message has a
@@ -35,12 +38,16 @@ func checkVariables(flags *pflag.FlagSet, env map[string]string) (warnings []str
 			linkVariable.MatchString(variable+"="+env[variable]) {
 			continue
 		}
-		switch similar := cmp.Or(Closest(name, settings), containing(name, settings)); {
+		similar := settingWithWords(name, settings)
+		if len(name) > shortName || slices.Contains(settings, name) {
+			similar = cmp.Or(Closest(name, settings), similar)
+		}
+		switch {
 		case !slices.Contains(settings, name) && IsEtcdSetting(flags, name):
 			errs = append(errs, fmt.Errorf("unknown environment variable %s, which is named after a setting of etcd; %s", variable, EtcdNamesHint))
 		case similar != "":
 			errs = append(errs, fmt.Errorf("unknown environment variable %s; did you mean %s?", variable, Variable(similar)))
-		case slices.ContainsFunc(safeguardGroups, func(group string) bool { return strings.HasPrefix(name, group) }):
+		case slices.ContainsFunc(safeguardGroups, func(group string) bool { return strings.HasPrefix(name+"-", group) }):
 			errs = append(errs, fmt.Errorf("unknown environment variable %s; `muster serve --help-all` lists the settings", variable))
 		default:
 			warnings = append(warnings, fmt.Sprintf("environment variable %s is unknown and was ignored", variable))
@@ -49,8 +56,9 @@ func checkVariables(flags *pflag.FlagSet, env map[string]string) (warnings []str
 	return warnings, errors.Join(errs...)
 }
 
-// containing returns the first setting that has all the words of name in a row, or "". One word is not enough.
-func containing(name string, settings []string) string {
+// settingWithWords returns the first setting that has all the words of name in a row. It returns "" if there is none,
+// or if name is a single word.
+func settingWithWords(name string, settings []string) string {
 	for _, setting := range settings {
 		if strings.Contains(name, "-") && strings.Contains("-"+setting+"-", "-"+name+"-") {
 			return setting

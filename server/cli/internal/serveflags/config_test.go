@@ -116,6 +116,8 @@ func TestMistypedVariablesAreRefused(t *testing.T) {
 		"MUSTER_CLIENT_CERT_AUTH":  config.EtcdNamesHint,
 		"MUSTER_TRUSTED_CA_FILE":   config.EtcdNamesHint,
 		"MUSTER_BACKUP_RECIPIENTS": "--help-all",
+		"MUSTER_CLUSTER_TOKEN":     "--help-all",
+		"MUSTER_TLS":               "--help-all",
 		"MUSTER_TLS_VERIFY":        "--help-all",
 	} {
 		_, _, err := load(t, []string{name + "=secret"}, "")
@@ -137,7 +139,7 @@ func TestVariablesOfOtherProgramsStopNoMember(t *testing.T) {
 	if _, warnings, err := load(t, env, ""); err != nil || len(warnings) > 0 {
 		t.Errorf("%v, %q", err, warnings)
 	}
-	own := strings.Fields("MUSTER_VERSION=1 MUSTER_IMAGE=a MUSTER_HOME=/ MUSTER_HOST=a MUSTER_OPTS=a MUSTER_ENDPOINTS=a MUSTER_LOG_DIR=/")
+	own := strings.Fields("MUSTER_VERSION=1 MUSTER_IMAGE=a MUSTER_HOME=/ MUSTER_HOST=a MUSTER_PORTS=a MUSTER_ENDPOINTS=a MUSTER_LOG_DIR=/")
 	if _, warnings, err := load(t, own, ""); err != nil || len(warnings) != len(own) {
 		t.Errorf("%v, %q", err, warnings)
 	}
