@@ -13,8 +13,8 @@ import (
 // proxyHeaders are the headers by which a reverse proxy says that it forwards another machine's request.
 var proxyHeaders = []string{"Forwarded", "Via", "X-Forwarded-For", "X-Real-Ip"}
 
-// authorized reports whether the caller of req may change the cluster and download its state. If not, it has responded
-// to req. authorize is [Routes.Authorize] or Config.Authorize.
+// authorized reports whether the caller of req may change the cluster and download its state. If not, it writes the
+// error response. authorize is [Routes.Authorize] or Config.Authorize.
 func authorized(w http.ResponseWriter, req *http.Request, authorize func(*http.Request) bool) bool {
 	switch {
 	case authorize == nil && !isLocal(req):

@@ -27,8 +27,8 @@ type Routes struct {
 	// through [Routes.Snapshot]. The commands send --user as HTTP basic authentication. Set Authorize before you call
 	// those methods.
 	//
-	// By default, only processes of the same machine may, at a loopback address or a Unix socket. A proxy on that machine
-	// counts as such a process if it replaces the Host header and adds no header such as X-Forwarded-For.
+	// If Authorize is nil, only requests to a loopback address or a Unix socket are accepted. Set it behind a reverse proxy:
+	// a proxy that replaces the Host header and adds no header such as X-Forwarded-For looks like a local caller.
 	Authorize func(*http.Request) bool
 
 	events  adminapi.Recorder

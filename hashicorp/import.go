@@ -86,7 +86,7 @@ func (opt ImportOptions) check(dir string) error {
 	return nil
 }
 
-// holdsLog reports whether dir is the directory in which the search for the source's log ends.
+// holdsLog reports whether the source's log is in dir.
 func (s Source) holdsLog(dir string) bool {
 	if files, _ := os.ReadDir(dir); len(files) == 0 {
 		return false

@@ -52,7 +52,7 @@ config: {}
 # migration:
 #   step: follow      # and then switch
 #   waitSeconds: 120  # how long the switch may stop etcd's writes
-#   stopWrites: true  # --stop-writes of `muster migrate finish`; an etcd before 3.5.36 with a password needs it set
+#   stopWrites: true  # --stop-writes of `muster migrate finish`; required for an etcd before 3.5.36 with a password
 
 # The volume of each member. Kubernetes refuses to change these values later.
 persistence:

@@ -235,7 +235,7 @@ func (b *Source) openTarget(ctx context.Context) error {
 		}
 	}
 	if len(all) > 1 || len(lineage.Nested()) > 0 || b.unreadable {
-		// No other path selects a series that contains others, so a command without --at must be able to read it.
+		// A series that contains others has no path of its own, so commands without --at read it, with a warning.
 		if all[0].Name != "" || b.Flags.Lookup("at") != nil && len(b.MomentFlags()) == 0 {
 			return b.errSeveralSeries(choices)
 		}
@@ -337,7 +337,7 @@ func (b *Source) describeChoices(all []*archive.Series) (text string) {
 func (b *Source) errSeveralSeries(all []*archive.Series) error {
 	hint := "Choose one:" + b.describeChoices(all)
 	if all[0].Name == "" {
-		hint += "\nThe first contains the others. To choose it, also add --at-revision."
+		hint += "\nThe first contains the others. To restore it, add --at-revision with its last revision."
 	}
 	return cmdline.WithHint(cmdline.Usagef("%s has several series of backups, and muster does not guess which one you mean",
 		b.Config.Location), hint)

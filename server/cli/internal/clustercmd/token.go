@@ -150,8 +150,8 @@ func printToken(p *cmdline.Process, out *cmdline.Printer, token string) error {
 	}{token, info.ID, info.Expires}, func(w io.Writer) { fmt.Fprintln(w, token) })
 }
 
-// makePrivate leaves access to the owner alone if w is a regular file that is open to all users, as a shell creates it
-// with the usual umask. A file that is open only to a group keeps its mode: that is how a service gets the token.
+// makePrivate removes the permissions of group and others if w is a regular file that is open to all users, as a shell
+// creates it. A file that is open only to a group keeps its mode: that is how a service gets the token.
 func makePrivate(w io.Writer) error {
 	f, ok := w.(*os.File)
 	if !ok || runtime.GOOS == "windows" {

@@ -187,6 +187,7 @@ func (q *survey) askThroughPeers(ctx context.Context, survivors []Asked) bool {
 }
 
 // openAfterCut is the longest time for which a connection between members stays open after the network has failed.
+// It covers idleTimeout and keepAliveInterval of package transport.
 const openAfterCut = 8 * time.Second
 
 // errDisconnected means that a survivor has lost its connection to a member while the command ran.

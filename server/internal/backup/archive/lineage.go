@@ -30,7 +30,7 @@ var generatedName = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^(.+)-[0-9a-f]{32}-[0-9a-f]{8}$`)
 })
 
-// hasSeriesName reports whether a folder is named as a cluster names its series. That shows even if it can't be read.
+// hasSeriesName reports whether a folder is named as a cluster names its series. It needs no access to the folder.
 func hasSeriesName(folder string) bool { return generatedName().MatchString(path.Base(folder)) }
 
 // FindLineage returns the series of the cluster with the given name. A series without an origin counts, unless the name

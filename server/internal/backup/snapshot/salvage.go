@@ -40,8 +40,8 @@ type SalvageOptions struct {
 	// SkipLost also applies the log entries that follow a lost one. The result is a state that the cluster never
 	// had: revisions may differ, and transactions may take another branch.
 	SkipLost bool
-	// AllowLostUsers saves a store that may have lost users, roles, or that authentication is enabled. A cluster that
-	// is restored from it may give all keys to every client.
+	// AllowLostUsers saves a store that may have lost users, roles, or the setting that enables authentication. A
+	// cluster that is restored from it may give all keys to every client.
 	AllowLostUsers bool
 	// Progress is called from time to time while the file is written. It may be nil.
 	Progress func(percent int)

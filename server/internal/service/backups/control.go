@@ -103,7 +103,7 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 		if err := refuseTarget(probes, p.Separate); err != nil {
 			return nil, err
 		}
-		if err := refuseNew(probes, old.Settings, p.Settings); err != nil {
+		if err := refuseUnsafeChange(probes, old.Settings, p.Settings); err != nil {
 			return nil, err
 		}
 		if err := refusePlain(probes); err != nil && !sameTarget {
@@ -186,9 +186,9 @@ func refuseTarget(probes []probe, separate bool) error {
 	return nil
 }
 
-// refuseNew returns an error if the probes show that a change from old to next is unsafe. A cluster that has such
+// refuseUnsafeChange returns an error if the probes show that a change from old to next is unsafe. A cluster that has such
 // settings already gets only a warning, so that its backups go on.
-func refuseNew(probes []probe, old, next Settings) error {
+func refuseUnsafeChange(probes []probe, old, next Settings) error {
 	moved := !next.HasAddressOf(old)
 	for _, p := range probes {
 		if p.IsSeries && moved {
