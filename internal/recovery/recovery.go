@@ -281,11 +281,10 @@ func (p *stopped) unfit(r *cluster.Inspection) string {
 	return ""
 }
 
-// mayReuseRevisions reports whether the member has a kv.Store, and may lack acknowledged writes.
+// mayReuseRevisions reports whether the member may have a kv.Store, and may lack acknowledged writes.
 func (p *stopped) mayReuseRevisions(r *cluster.Inspection) bool {
-	program := filekind.ProgramOf(p.dir.FS(), p.dir.Path())
 	hasAll := len(r.Members) == 1 && !r.Joint && !r.Restored && r.MissedGenerations == 0 && !r.LogInDoubt && !r.NeedsOutdated()
-	return !hasAll && (program == filekind.StoreProgram || program == filekind.ServerProgram)
+	return !hasAll && !filekind.ProgramOf(p.dir.FS(), p.dir.Path()).IsForeign()
 }
 
 func (p *stopped) forceNew(opt Options) (Outcome, error) {

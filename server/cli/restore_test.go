@@ -129,7 +129,7 @@ func TestEveryReaderNamesEveryFormat(t *testing.T) {
 			"from":    "restore --data-dir " + dir + " --from",
 			"list":    "backup list --from",
 			"inspect": "recover inspect --data-dir",
-			"save":    "snapshot save " + dir + " --data-dir",
+			"save":    "snapshot save " + dir + ".db --data-dir",
 		}
 		for _, c := range []struct{ path, says, readBy string }{
 			{in.snapshot, "muster restore " + in.snapshot, "status etcdutl restore"},
