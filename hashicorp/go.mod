@@ -13,7 +13,7 @@ require (
 	github.com/hashicorp/raft-boltdb/v2 v2.3.0
 	github.com/hashicorp/raft-wal v0.4.0
 	github.com/klauspost/compress v1.21.1
-	github.com/musterhq/muster v0.0.0-20270110092124-aef1c78eaf91
+	github.com/musterhq/muster v0.0.0-20270110095255-9366e4db4ee7
 	go.etcd.io/bbolt v1.5.1
 )
 
