@@ -46,8 +46,9 @@ func TestRefusalNamesTheModeThatKeepsARelease(t *testing.T) {
 	released := releasedChart(t, "0235ff49")
 	before, after := emptyParent(t, released), emptyParent(t, chartDir)
 	advice := regexp.MustCompile(`set etcd\.(mode=\S+) to keep`)
-	// A generated password and the version differ, and earlier charts recorded no mode.
-	other := regexp.MustCompile(`(?m)^.*(etcd-root-password:|image:|checksum/pod-template:|muster/mode:|--allow-unauthenticated).*\n`)
+	// A generated password, the version and two flags differ, and earlier charts recorded no mode.
+	other := regexp.MustCompile(
+		`(?m)^.*(etcd-root-password:|image:|checksum/pod-template:|muster/mode:|--allow-unauthenticated|--stop-writes).*\n`)
 	for _, values := range []string{
 		"enabled=true", "fullnameOverride=store", "auth.rbac.rootPassword=p", "auth.rbac.create=true", "replicaCount=1",
 		"networkPolicy.allowExternal=false", "service.type=LoadBalancer logLevel=info", "migration.step=switch",
