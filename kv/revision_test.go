@@ -91,7 +91,7 @@ func saveStore(t *testing.T) string {
 	return file
 }
 
-// Raft can't tell two entries apart that have the same index and term.
+// If founders had different jump entries at the same index and term, Raft would not notice, and they would diverge.
 func TestFoundersJumpAlikeAfterAnInterruptedStartAlone(t *testing.T) {
 	bubble.Run(t, func(t *testing.T) {
 		c, stores := newCluster(t, 3)

@@ -35,7 +35,8 @@ type Options struct {
 	// disk was rolled back to an older state.
 	Outdated   bool
 	VoterZones []string // see muster.RecoverOptions
-	// GuardRevisions refuses to re-form the cluster of a kv.Store without a Command, unless no write can be lost.
+	// GuardRevisions makes ForceNew fail if a kv.Store could reuse the revisions of lost writes. A Command that raises
+	// the revision avoids that failure.
 	GuardRevisions bool
 
 	member.ReformOptions // ForceNew sets Policy

@@ -366,7 +366,7 @@ func TestRestoreFromS3(t *testing.T) {
 		t.Errorf("restored %+v, and then %+v", first, second)
 	}
 
-	// A series that can't be read may be the newer one.
+	// The command must not skip an unreadable backup folder, which may have the newest data.
 	denied := archive.SeriesName("muster", strings.Repeat("a", 32))
 	s3.Write("a/"+denied+"/origin.json", nil)
 	s3.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {

@@ -24,7 +24,7 @@ type OpenPorts struct {
 	Wanted       bool     // the operator has asked for an open port
 	Closed       ClosedPorts
 
-	// SharedAuthority says that the peer port requires a certificate, but accepts those of clients too.
+	// SharedAuthority is true if the peer port accepts the certificates of clients, because one CA signs for both ports.
 	SharedAuthority bool
 }
 

@@ -196,10 +196,11 @@ func (m *Member) recordFounders() error {
 }
 
 // jumpEntry returns the log entry that raises the revision of a store that was restored from a file of Node.Backup, or
-// nil. Only such a restore records the backup's term. It never opens the store, so it can't call PrepareFounding.
+// nil. Only muster.RestoreFrom sets Restored.Term. Other restores arrange the jump with PrepareFounding, which
+// RestoreFrom can't call, because it never opens the store.
 //
-// Every founder writes the same entry, so the first leader commits it before any other command. The entry replaces that
-// of an interrupted earlier attempt, which may have had other founders, and so another time.
+// Every founder writes the same entry, so the first leader commits it before any other command. The entry overwrites any
+// that an interrupted earlier founding has left, because that one may raise the revision by another amount.
 func (m *Member) jumpEntry(snap *snapshot.Snapshot, now time.Time) []*raftpb.Entry {
 	store, ok := m.disk.Machine.(storehooks.Jumper)
 	if !ok || !m.disk.PlainStore || m.state.Restored.Term == 0 {

@@ -29,7 +29,8 @@ type Disk struct {
 	Stale     bool   // the machine holds the state of an earlier identity, although Opened is 0
 	TornLog   bool   // see [raftlog.Log.Torn]; missing entries then mean damage, not an old copy of the disk
 
-	// PlainStore says that Machine is a kv.Store itself. A program's wrapper may not know the store's commands.
+	// PlainStore is true if Machine is a *kv.Store, and false if it is any other type, even one that embeds a store.
+	// muster adds a store command to the log only if it is true.
 	PlainStore bool
 }
 

@@ -157,8 +157,8 @@ func Obstacle(fs fsys.FS, path string) (string, error) {
 	return "", nil
 }
 
-// mayHaveMoved reports whether an unfinished Assemble may have moved files from its staging subdirectory to path. Otherwise
-// the files beside that subdirectory are not its own, and may be the only copy of some data.
+// mayHaveMoved reports whether an unfinished Assemble may have moved files from its staging subdirectory to path. If not,
+// the other files in path belong to somebody else, and must not be deleted.
 func mayHaveMoved(fs fsys.FS, path string) bool {
 	within := filepath.Join(path, assemblyDir)
 	_, err := fs.Stat(filepath.Join(within, identityFile)) // it is written first, and moved last

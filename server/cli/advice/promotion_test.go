@@ -266,8 +266,8 @@ func TestSurvivorWithAnOldPasswordDoesNotBlockRecovery(t *testing.T) {
 	})
 }
 
-// The link drops packets, so the connections to the east still look open. They may stay open for some time after
-// the requests to the east have failed, above all with the shorter timeout.
+// The partition drops packets silently, so the connections to the lost region still look open. With the shorter timeout,
+// they may even outlast the command's requests to that region. The recovery must still go ahead.
 func TestPromotionRightAfterACut(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()

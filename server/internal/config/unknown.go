@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// otherVariables are those that muster reads besides the settings and [ClientFlags], in the form of flags.
+// otherVariables lists the variables that are neither settings nor [ClientFlags]. MUSTER_HELP_ALL is written "help-all".
 var otherVariables = []string{"check", "container", "help", "help-all"}
 
 // linkVariable matches a NAME=value that Kubernetes or a Docker link sets for a service named muster or muster-something.

@@ -137,7 +137,7 @@ func (r *trial) changeOtherUsers() {
 	// On all servers, a request that overlaps a change may be refused, and is then repeated after a new login. Chance
 	// decides how often that happens. Each of the sixty clients fails at most once; see [counts.allow].
 	r.allow("short-lived: failed requests", workers*each/10)
-	// A refusal costs two calls, and each client may be refused once more than on the other server.
+	// A refused request causes two extra calls: a login and a retry. Allow one more refusal for each client.
 	r.allow(extraCalls, 2*workers*each)
 }
 

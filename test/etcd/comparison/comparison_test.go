@@ -117,7 +117,7 @@ func (s scenario) compare(t *testing.T, servers [3]server) {
 	}
 }
 
-// playRound plays the last round of all, in the scenario's order.
+// playRound plays the newest round in all, with the servers in the scenario's order.
 func (s scenario) playRound(t *testing.T, all results, servers [3]server) {
 	if s.order == allAtOnce {
 		s.playOn(t, all, servers, append(s.references(all), today)...)

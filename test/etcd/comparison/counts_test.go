@@ -130,7 +130,7 @@ func (r results) worse(scenario string) []string {
 }
 
 // mayBeWorse reports whether today's build can still end up worse than the other server. It ignores forbidden
-// measures, which no count of that server can clear.
+// measures, which fail the test whatever the other server counts.
 func (r results) mayBeWorse(scenario string, other int) bool {
 	return r[0][today] == nil || slices.ContainsFunc(r.measures(), func(m string) bool {
 		return !r[0][today].isForbidden(m) && r.isWorse(scenario, m, other)

@@ -61,7 +61,7 @@ func watchesOutliveTheLeader(r *trial) {
 	}
 	// Chance decides how many streams the leader had. At most, each client reopens its stream after each crash.
 	r.allow(extraCalls, 3*len(clients))
-	// Chance also decides whether two or three members have led. So one more quiet client may have lost its member.
+	// Either two or three different members crash as the leader. So allow for the streams of one more quiet client.
 	r.allow("quiet: ended watches", quietWatches)
 	r.allow("quiet: ended waits", quietWaits)
 }

@@ -30,7 +30,7 @@ var generatedName = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^(.+)-[0-9a-f]{32}-[0-9a-f]{8}$`)
 })
 
-// hasSeriesName reports whether a folder is named as a cluster names its series. It needs no access to the folder.
+// hasSeriesName reports whether folder has a name of the form that clusters generate for their backup folders.
 func hasSeriesName(folder string) bool { return generatedName().MatchString(path.Base(folder)) }
 
 // FindLineage returns the series of the cluster with the given name. A series without an origin counts, unless the name
@@ -47,7 +47,8 @@ func FindLineage(ctx context.Context, t target.Target, cluster string) (Lineage,
 	}), err
 }
 
-// Filled returns the series of l that have backups or a nested series, or are known to have had backups.
+// Filled returns l without the empty series. A series is empty if it has no backups, is not known to have lost any, and
+// contains no other series.
 func (l Lineage) Filled() Lineage { return slices.DeleteFunc(slices.Clone(l), (*Series).isEmpty) }
 
 func (s *Series) isEmpty() bool { return len(s.Fulls)+len(s.Changes)+len(s.Missing)+len(s.Nested) == 0 }
@@ -75,7 +76,7 @@ func (s *Series) End() (e End) {
 	return e
 }
 
-// Nested returns the folders of the series that are inside of those in l. They may be newer than all in l.
+// Nested returns the folders of any series that are stored inside a series of l. These may have newer backups than l.
 func (l Lineage) Nested() (folders []string) {
 	for _, s := range l {
 		folders = append(folders, s.Nested...)

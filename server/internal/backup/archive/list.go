@@ -125,7 +125,7 @@ func FindFull(ctx context.Context, t target.Target, name string) (f File, found 
 	return f, found, err
 }
 
-// ErrUnreadableSeries is wrapped by the error of [FindSeries] if a folder that can't be read has the name of a series.
+// ErrUnreadableSeries means that [FindSeries] can't read a folder whose name shows that it holds a cluster's backups.
 var ErrUnreadableSeries = errors.New("a series can't be read")
 
 // FindSeries returns the backups of each cluster on t, sorted by name. t may also be the folder of a single cluster. If

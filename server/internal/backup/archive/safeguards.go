@@ -141,9 +141,9 @@ func NewestSafeguards(ctx context.Context, t target.Target, series string) (*clu
 // of release 0.6.0. OtherKeyrings comes from the series beside and inside it. c is the configuration of t, with which
 // ReadSafeguards opens the parent folder if t is the series itself.
 //
-// Credentials may be limited to one series, and a parent folder may contain anything. So ReadSafeguards calls warn and
-// continues if it may not list the parent, or read a folder that is not known to be a series. Any other failure is an
-// error, because a file that can't be read may revoke credentials.
+// ReadSafeguards calls warn and continues if it is denied access to the parent folder, or to a folder that is not known to
+// hold backups. The caller's credentials may cover only one cluster's backups. Any other failure is an error, because an
+// unreadable file may record that a token or certificate was revoked.
 func ReadSafeguards(
 	ctx context.Context, t target.Target, of *Series, c target.Config, opt target.Options, warn func(error),
 ) (*clusterapi.Safeguards, error) {

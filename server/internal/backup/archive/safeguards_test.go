@@ -86,7 +86,7 @@ func (d denying) Open(ctx context.Context, name string, offset int64) (io.ReadCl
 	return d.Target.Open(ctx, name, offset)
 }
 
-// A later series may have revoked a cluster token, which the restore would otherwise make root again.
+// Later backups may record that a cluster token was revoked. If a restore skipped them, the token would work again.
 func TestRestoreFailsIfAnotherSeriesCannotBeRead(t *testing.T) {
 	ctx := t.Context()
 	top := must(target.Open(ctx, target.Config{Location: t.TempDir()}, target.Options{}))

@@ -18,7 +18,7 @@ type Series struct {
 	Missing  []File      // the files that Catalog keeps, but the target lacks
 
 	Origin *Origin  // nil if the series has none; only FindSeries and FindLineage set it
-	Nested []string // folders of other series in this one's folder; set like Origin, if Name is not empty
+	Nested []string // folders of other series in this one's folder; only FindSeries and FindLineage set it, if Name is not empty
 
 	partial bool   // some files come from the catalog, and not from a listing
 	omitted []File // the files of changes that Without has removed

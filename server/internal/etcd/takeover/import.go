@@ -116,7 +116,7 @@ func importDir(
 }
 
 // MarkUnlessHasData keeps a member from starting without data in dir if the restore or import that follows fails; see
-// [recovery.MarkIncomplete]. It leaves a directory alone whose next start has data, from muster or from etcd.
+// [recovery.MarkIncomplete]. It does nothing if dir has data of muster or etcd that the next start would use.
 func MarkUnlessHasData(dir string) (undo func()) {
 	r, now, _ := load(dir) // the restore reports the error
 	if now.hasEtcdFiles() || isStaged(dir) {
